@@ -13,7 +13,6 @@ pub mod config;
 mod connection;
 mod core;
 pub mod data_dir;
-mod give_way;
 mod http;
 mod known_gateway;
 mod link;

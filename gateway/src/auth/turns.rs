@@ -6,9 +6,8 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use fanout::give_way;
 use tokio::sync::Semaphore;
-
-use crate::give_way::give_way;
 
 /// Checked at once. More would be no faster where cores are few, and where they are many this is some 20,000 a second.
 const TURNS: usize = 2;

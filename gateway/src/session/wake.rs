@@ -6,11 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use fanout::give_way;
 use tokio::sync::Mutex;
 
 use super::Gateway;
 use crate::connection::{Connection, Due};
-use crate::give_way::give_way;
 
 /// Connections that an entry wakes at once. Of a large group the others follow in turn: whoever has one message to read is not to wait for
 /// ten thousand writes. A task that yields is polled again after at most 61 others, wherever it stands in a worker's queue: more than that at a time,

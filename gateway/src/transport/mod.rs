@@ -5,11 +5,11 @@ mod tls;
 
 use std::sync::Arc;
 
+use fanout::give_way;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
 use self::tls::Handshakes;
-use crate::give_way::give_way;
 use crate::session::{Entered, Gateway};
 
 /// Accepts connections until `stopping`.

@@ -1,0 +1,104 @@
+//! Long work lets others go first, between two of its steps: tasks that are ready, and threads.
+//!
+//! A crowd, or a device that has missed much, keeps workers busy, and the system lets a busy thread finish its slice of some milliseconds: so long the journal's thread would
+//! wait, with everybody's messages.
+//!
+//! And it rests now and then. A container or virtual machine that has used up its quota of CPU is stopped altogether until the next tenth of a
+//! second begins: whatever keeps all cores busy, at whatever priority, has that happen to everybody.
+//!
+//! What always holds: beside a program that takes all it gets, where each step would cost a slice, a thread still has a quarter of its core.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+/// All long work of a process goes on for so long, and then rests (benches/README.md).
+const STINT: Duration = Duration::from_millis(5);
+/// At least: timers round up to the next millisecond.
+const REST: Duration = Duration::from_millis(1);
+/// Who gives the core back within this time gives way too, or had little to do.
+const BRIEF: Duration = Duration::from_micros(500);
+
+static PACE: Mutex<Option<Pace>> = Mutex::new(None);
+
+thread_local! {
+    static KEPT_UNTIL: Cell<Instant> = Cell::new(Instant::now());
+}
+
+/// Returns when whoever was ready has had a turn.
+pub async fn give_way() {
+    let now = Instant::now();
+    let rest = PACE.lock().get_or_insert(Pace { begins: now, last_step: now }).step(now);
+    if !rest.is_zero() {
+        return tokio::time::sleep(rest).await;
+    }
+    tokio::task::yield_now().await;
+    offer_core(Instant::now, std::thread::yield_now);
+}
+
+/// Stints and rests.
+struct Pace {
+    /// Of this stint; during a rest, of the next.
+    begins: Instant,
+    last_step: Instant,
+}
+
+impl Pace {
+    /// How long to rest after a step.
+    fn step(&mut self, now: Instant) -> Duration {
+        let has_rested = now >= self.last_step + REST;
+        self.last_step = now;
+        if has_rested {
+            self.begins = now;
+        } else if now >= self.begins + STINT {
+            self.begins = now + REST;
+        }
+        self.begins.saturating_duration_since(now)
+    }
+}
+
+fn offer_core(now: impl Fn() -> Instant, offer: impl FnOnce()) {
+    let before = now();
+    if before >= KEPT_UNTIL.get() {
+        offer();
+        let after = now();
+        // Less than the other had, or two who give way to each other would keep it longer each time.
+        KEPT_UNTIL.set(after + (after - before).saturating_sub(BRIEF) / 2);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How often the core is offered in 600 steps of 0.1 ms, if others keep it for so long.
+    fn offers(taken: Duration) -> u32 {
+        let (time, mut offers) = (Cell::new(KEPT_UNTIL.get()), 0);
+        for _ in 0..600 {
+            time.set(time.get() + Duration::from_micros(100));
+            let offer = || {
+                time.set(time.get() + taken);
+                offers += 1;
+            };
+            offer_core(|| time.get(), offer);
+        }
+        offers
+    }
+
+    #[test]
+    fn who_is_brief_is_let_in_after_every_step_and_who_is_not_after_less_than_he_took() {
+        assert_eq!(offers(Duration::from_micros(400)), 600);
+        assert_eq!(offers(Duration::from_micros(2500)), 60);
+    }
+
+    #[test]
+    fn work_that_goes_on_rests_all_together_and_work_that_comes_now_and_then_never() {
+        let begins = Instant::now();
+        let mut pace = Pace { begins, last_step: begins };
+        assert!((0..100).all(|step| pace.step(begins + STINT * step / 100).is_zero()));
+        assert_eq!(pace.step(begins + STINT), REST);
+        assert_eq!(pace.step(begins + STINT + REST / 2), REST / 2, "another one rests until the same moment");
+        assert!((1..100).all(|step| pace.step(begins + STINT + REST * step).is_zero()));
+    }
+}
