@@ -187,6 +187,8 @@ async fn follow(cores: Arc<RemoteCore>, gateway: Weak<Gateway>) {
         match cores.open(core, &gateway).await {
             Ok((greeted, line, live)) => {
                 let Some(here) = gateway.upgrade() else { return line.close() };
+                // This core may be behind: an entry of the last one, given after an answer of this one, would move a cursor over what lies between.
+                here.settle();
                 cores.begin(core, greeted.node, &line);
                 left.take().inspect(|left| left.finish());
                 if !greeted.resumes {

@@ -133,9 +133,11 @@ async fn who_comes_to_a_large_group_and_goes_is_told_together_and_what_is_said_i
     for seq in 1..4 {
         gateway.deliver(record(gateway, seq, RecordKind::MEMBERSHIP, &members));
     }
+    gateway.settle();
     assert!(members.iter().all(|member| waits(member.connection()) == Some(true)), "nobody is in a hurry for that");
     take_all(&members);
     gateway.deliver(record(gateway, 4, RecordKind::TEXT, &members));
+    gateway.settle();
     assert!(members.iter().all(|member| waits(member.connection()) == Some(false)));
     take_all(&members);
     gateway.deliver(record(gateway, 5, RecordKind::MEMBERSHIP, &members[..10]));

@@ -1,19 +1,23 @@
 //! From a shard's deliveries to the queues of connections: the hot path out.
 //!
 //! Each record is encoded once per entry, whoever gets it; each connection is locked once per entry, however many
-//! records it gets. What always holds: nothing here waits, and entries of one shard are queued in the order they come.
+//! records it gets. What always holds: nothing here waits, and a connection gets the entries of one shard in the order they come.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use fanout::give_way;
 use fanout::tail::{Crowd, Delivery};
 use logstore::id::{ConnectionId, ConversationName, LogIndex};
 use logstore::{BodyPlace, RecordHead};
+use parking_lot::RwLockReadGuard;
 use sequencer::CursorMoved;
 use sequencer::state::without_content;
 
 use super::Gateway;
+use super::handout::{Handout, Part};
+use super::registry::Slab;
 use super::wake::Wakes;
 use crate::connection::Due;
 use crate::connection::feed::{Spot, Then};
@@ -94,34 +98,95 @@ impl Scratch {
     }
 }
 
-impl Encoded<'_> {
-    /// Gives every connection its records.
-    pub(super) fn give(&self, gateway: &Gateway, slot: usize, index: LogIndex) {
-        let slab = gateway.registry.read();
-        let (mut given, mut wakes, patient) = (0, Wakes::default(), self.patient());
-        // Whoever's account has changed hears of it in the system log.
-        let is_news = |spot: &Spot| matches!(spot.conversation.name(), Some(ConversationName::System(_)));
-        let has_news = self.spots.iter().any(is_news);
-        for group in self.pairs.chunk_by(|a, b| a.0 == b.0) {
-            let Some(connection) = slab.get(group[0].0) else { continue };
-            let spots = group.iter().map(|&(_, number)| &self.spots[number as usize]);
-            let can_wait = !patient.is_empty() && group.iter().all(|&(_, number)| patient[number as usize]);
-            let queued = connection.queue(wakes.due(can_wait), |shared| match &mut shared.feed {
-                Some(feed) => feed.entry(slot, index, spots, self.bytes, &mut shared.out),
-                None => Then::Nothing,
+/// A shard's way to the connections.
+#[derive(Default)]
+pub(super) struct Outlet {
+    handout: Handout,
+    /// A task gives what is owed.
+    is_served: bool,
+}
+
+impl Gateway {
+    /// Gives every connection its records of a shard's next entry: a few at once, the others soon.
+    pub(super) fn give(&self, slot: usize, index: LogIndex, records: Encoded<'_>) {
+        let entry = Part { index, records, patient: &records.patient() };
+        let mut outlet = self.outlets[slot].lock();
+        let mut giving = Giving::new(self, slot, Wakes::default());
+        outlet.handout.enter(entry, &mut |part| giving.give(part));
+        giving.finish();
+        if !outlet.handout.is_settled()
+            && !outlet.is_served
+            && let Some(gateway) = self.me.upgrade()
+        {
+            outlet.is_served = true;
+            self.spawn(async move {
+                while gateway.give_more(slot) {
+                    give_way().await;
+                }
             });
-            let (then, due) = queued.unwrap_or((Then::Nothing, Due::Never));
-            wakes.note(connection, due);
-            gateway.follow_up(connection, then);
-            if has_news && group.iter().any(|&(_, number)| is_news(&self.spots[number as usize])) {
-                gateway.check_session(connection);
-            }
-            given += group.iter().filter(|(to, number)| self.spots[*number as usize].origin != *to).count() as u64;
         }
-        gateway.figures.delivered(given);
-        wakes.finish(gateway);
     }
 
+    /// Gives some of what is owed; says whether there is more.
+    fn give_more(&self, slot: usize) -> bool {
+        let mut outlet = self.outlets[slot].lock();
+        let mut giving = Giving::new(self, slot, Wakes::in_turn());
+        outlet.handout.step(&mut |part| giving.give(part));
+        giving.finish();
+        outlet.is_served = !outlet.handout.is_settled();
+        outlet.is_served
+    }
+
+    /// Gives all that is owed of any shard.
+    pub(crate) fn settle(&self) {
+        for (slot, outlet) in self.outlets.iter().enumerate() {
+            let mut outlet = outlet.lock();
+            let mut giving = Giving::new(self, slot, Wakes::in_turn());
+            outlet.handout.settle(&mut |part| giving.give(part));
+            giving.finish();
+        }
+    }
+}
+
+/// Parts of a shard's entries on their way into queues. The outlet is locked first, then the registry.
+struct Giving<'a> {
+    gateway: &'a Gateway,
+    slab: RwLockReadGuard<'a, Slab>,
+    slot: usize,
+    wakes: Wakes,
+    given: u64,
+}
+
+impl Giving<'_> {
+    fn new(gateway: &Gateway, slot: usize, wakes: Wakes) -> Giving<'_> {
+        Giving { gateway, slab: gateway.registry.read(), slot, wakes, given: 0 }
+    }
+
+    fn give(&mut self, Part { index, records: Encoded { bytes, spots, pairs }, patient }: Part<'_>) {
+        let Some(connection) = self.slab.get(pairs[0].0) else { return };
+        let spots = pairs.iter().map(|&(_, number)| &spots[number as usize]);
+        let can_wait = !patient.is_empty() && pairs.iter().all(|&(_, number)| patient[number as usize]);
+        let queued = connection.queue(self.wakes.due(can_wait), |shared| match &mut shared.feed {
+            Some(feed) => feed.entry(self.slot, index, spots.clone(), bytes, &mut shared.out),
+            None => Then::Nothing,
+        });
+        let (then, due) = queued.unwrap_or((Then::Nothing, Due::Never));
+        self.wakes.note(connection, due);
+        self.gateway.follow_up(connection, then);
+        // Whoever's account has changed hears of it in the system log.
+        if spots.clone().any(|spot| matches!(spot.conversation.name(), Some(ConversationName::System(_)))) {
+            self.gateway.check_session(connection);
+        }
+        self.given += spots.filter(|spot| spot.origin != connection.id()).count() as u64;
+    }
+
+    fn finish(self) {
+        self.gateway.figures.delivered(self.given);
+        self.wakes.finish(self.gateway);
+    }
+}
+
+impl Encoded<'_> {
     /// For each record whether it may wait for company: who comes and goes, and what somebody is called, is no news to the thousands of a large
     /// group. Empty: none may.
     fn patient(&self) -> Vec<bool> {

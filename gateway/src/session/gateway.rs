@@ -17,11 +17,11 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 
 use super::admitting::Standing;
-use super::deliver::{Encoded, Scratch, give_receipts};
+use super::deliver::{Encoded, Outlet, Scratch, give_receipts};
 use super::figures::Figures;
 use super::registry::Registry;
 use super::tokens::{Claims, Verifier};
-use super::wake::Turn;
+use super::wake::Line;
 use crate::auth::Turns;
 use crate::connection::feed::Then;
 use crate::connection::{ANSWER_WITHIN, Caller, Connection, Shared, SignedIn, catch_up, drive};
@@ -55,6 +55,7 @@ pub struct Gateway {
     shards: Arc<[ShardId]>,
     /// One a shard: its deliveries come one at a time.
     scratch: Box<[Mutex<Scratch>]>,
+    pub(super) outlets: Box<[Mutex<Outlet>]>,
     pub(super) registry: Registry,
     pub(super) figures: Figures,
     attaching: Semaphore,
@@ -62,10 +63,10 @@ pub struct Gateway {
     pub(super) showing: Semaphore,
     /// One a worker: what others ask a core for waits behind so many tokens.
     pub(super) asking: Turns,
-    pub(super) waking: Arc<Turn>,
+    pub(super) waking: Arc<Line>,
     stopping: CancellationToken,
-    runtime: Handle,
-    me: Weak<Gateway>,
+    pub(super) runtime: Handle,
+    pub(super) me: Weak<Gateway>,
 }
 
 impl Gateway {
@@ -77,17 +78,18 @@ impl Gateway {
         limits: Arc<Limits>,
         clock: Arc<dyn Clock>,
     ) -> Arc<Gateway> {
-        let shards = core.shards();
+        let (shards, workers) = (core.shards(), Handle::current().metrics().num_workers());
         let gateway = Arc::new_cyclic(|me| Gateway {
             id: GatewayId(rand::random()),
             scratch: shards.iter().map(|_| Mutex::default()).collect(),
+            outlets: shards.iter().map(|_| Mutex::default()).collect(),
             registry: Registry::new(&limits, rand::random()),
             figures: Figures::new(),
             attaching: Semaphore::new(ATTACHING_MAX),
             checking: Turns::default(),
             showing: Semaphore::new(SHOWN_MAX),
-            asking: Turns::of(Handle::current().metrics().num_workers()),
-            waking: Arc::default(),
+            asking: Turns::of(workers),
+            waking: Arc::new(Line::new(workers)),
             stopping: CancellationToken::new(),
             runtime: Handle::current(),
             me: me.clone(),
@@ -120,6 +122,7 @@ impl Gateway {
         let deadline = tokio::time::Instant::now() + limit;
         let answered = || self.registry.all().iter().all(|connection| connection.requests() == 0);
         wait_until(deadline, answered).await;
+        self.settle();
         self.registry.all().iter().for_each(|connection| connection.close(None));
         wait_until(deadline, || self.registry.len() == 0).await;
     }
@@ -313,7 +316,7 @@ impl Gateway {
     /// The records of an entry for connections here; entries of one shard one at a time.
     pub(crate) fn take_entry(&self, shard: ShardId, index: LogIndex, records: Encoded<'_>) {
         if let Some(slot) = self.slot(convert::slot(shard)) {
-            records.give(self, slot, index);
+            self.give(slot, index, records);
         }
     }
 
@@ -393,7 +396,7 @@ impl TailSink for Gateway {
         let Some(slot) = self.slot(convert::slot(delivery.shard)) else { return };
         let mut scratch = self.scratch[slot].lock();
         scratch.load(&delivery, &delivery.crowds);
-        scratch.encoded().give(self, slot, delivery.batch.applied.index);
+        self.give(slot, delivery.batch.applied.index, scratch.encoded());
         scratch.rest();
         drop(scratch);
         if !delivery.receipts.is_empty() {

@@ -4,6 +4,7 @@ mod admitting;
 pub(crate) mod deliver;
 mod figures;
 mod gateway;
+mod handout;
 mod registry;
 mod tokens;
 mod wake;
