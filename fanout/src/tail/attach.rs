@@ -4,17 +4,17 @@
 //! lock; everything that is read afterwards lies below that point and never changes.
 
 use std::cmp::Reverse;
+use std::hint::black_box;
 use std::sync::Arc;
 
 use logstore::id::{Bucket, ConversationId, ConversationName, LogIndex, SeqId, ShardId};
 use logstore::{Records, SegmentSet};
 use parking_lot::Mutex;
-use sequencer::Record;
 use sequencer::state::{ConversationRow, Look, MemberRow, Upkeep};
+use sequencer::{Record, Shard};
 
 use super::hub::{Generation, Hub};
 use super::{Announcement, Attachment};
-use crate::Fault;
 use crate::changes::veil;
 use crate::pages::{Budget, RecordSource, newest_first};
 use crate::quotes::unquote;
@@ -22,10 +22,15 @@ use crate::row::{self, Row};
 use crate::service::ConversationSummary;
 use crate::unread::{Unread, UnreadSpan};
 use crate::visible::Visible;
+use crate::{Fault, give_way};
 
 /// Missed bodies sent with the answers of all shards together: four full frames of a client. Beyond it rows come without records, and the
 /// client reads what it wants to show. Each shard has as much of that as it has of all buckets.
 const BACKLOG_BYTES_MAX: usize = 4 << 20;
+/// Rows and records that are read before others have a turn: a tenth of a millisecond. What is in memory is read without any other pause.
+const READ_IN_A_TURN: usize = 64;
+/// Conversations that are looked at ahead of a fence in as long.
+const WARMED_IN_A_TURN: usize = 32;
 
 /// What was true when the announcement took effect.
 pub(super) struct Fence {
@@ -82,7 +87,12 @@ impl Fence {
         let mut attachment = Attachment { shard: self.shard, as_of: self.as_of, rows: self.rows, records: Vec::new() };
         let Announcement { user, cursor, .. } = self.announcement;
         let mut budget = Budget { records: usize::MAX, bytes: self.backlog_bytes };
+        let mut in_this_turn = attachment.rows.len();
         for (summary, (visible, unread, missed)) in attachment.rows.iter_mut().zip(self.rest) {
+            if in_this_turn >= READ_IN_A_TURN {
+                in_this_turn = 0;
+                give_way().await;
+            }
             let (id, below) = (summary.conversation, (&*self.sealed, cursor, self.backlog_records));
             let read = backlog(source, (id, &visible), missed, below, &mut budget).await;
             let mut records = match read {
@@ -96,10 +106,25 @@ impl Fence {
                 Some(unread) => unread,
                 None => unread.count(user, id, source).await,
             };
+            in_this_turn += 1 + records.len();
             records.retain(|record| record.head.index > cursor);
             attachment.records.extend(records);
         }
         Ok(attachment)
+    }
+}
+
+/// Looks in turns at what a fence is about to look at in one go, while the shard applies nothing: most of that time would be waits for memory.
+pub(super) async fn warm_up(shard: &Shard, Announcement { user, cursor, bodies, .. }: Announcement) {
+    let places = shard.look_in_memory(|state, _| state.places_of(user)).unwrap_or_default();
+    for some in places.chunks_exact(WARMED_IN_A_TURN) {
+        shard.look_in_memory(|state, held| {
+            for &id in some {
+                let news = state.member(id, user).and_then(|member| changed(state, id, member, cursor));
+                black_box(news.filter(|_| bodies).map(|_| held.first_above(id, cursor)));
+            }
+        });
+        give_way().await;
     }
 }
 

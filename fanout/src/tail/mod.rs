@@ -33,7 +33,7 @@ pub use presence::{Device, DeviceClass, Presence, Presences, Standing};
 pub use resume::Resume;
 pub use watches::Watches;
 
-use attach::{Fence, announce_unchanged};
+use attach::{Fence, announce_unchanged, warm_up};
 use dispatcher::Sinks;
 use resume::Joining;
 
@@ -248,6 +248,7 @@ impl Tails {
     pub async fn announce(&self, shard: ShardId, announcement: Announcement) -> Result<Attachment, Fault> {
         let tail = self.tail(shard).ok_or_else(|| Fault::new(Code::BadField, format!("no shard {shard} here")))?;
         tail.catch_up(announcement.cursor, CATCH_UP_WAIT).await?;
+        warm_up(&tail.shard, announcement).await;
         let fence = tail.shard.look(|state, unsealed| {
             Fence::set(shard, state, unsealed, &tail.hub, announcement, self.limits.attach_records)
         });

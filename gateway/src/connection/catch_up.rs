@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use fanout::give_way;
 use fanout::tail::Announcement;
 use futures::{FutureExt, StreamExt};
 use metrics::counter;
@@ -107,6 +108,9 @@ async fn write(follower: &Follower<'_>, wish: Wish, answer: &Missed, place: &mut
     let mut records = answer.records.as_slice();
     while !records.is_empty() {
         records = &records[piece(connection, place, |feed, out| feed.write_backlog(wish, records, out)).await?..];
+        if !records.is_empty() {
+            give_way().await;
+        }
     }
     piece(connection, place, |feed, out| {
         feed.answered(wish, &answer.rows, answer.as_of, out);

@@ -39,7 +39,7 @@ use crate::wire::convert;
 use crate::wire::frame::{self, FLAG_PUSH};
 use crate::wire::operation::Operation;
 
-/// Frames of a backlog end soon after this many bytes: clients take up to 1 MiB, and a record has at most 64 KiB.
+/// Frames of an entry end soon after this many bytes: clients take up to 1 MiB, and a record has at most 64 KiB.
 const FRAME_BYTES: usize = 128 << 10;
 /// Conversations whose last record is remembered. Forgetting one is safe, the fence does not need it: it only means that
 /// the next record of that conversation is not checked against the one before.

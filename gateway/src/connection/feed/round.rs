@@ -9,12 +9,14 @@ use logstore::id::{LogIndex, ShardId};
 use prost::Message;
 use sequencer::Record;
 
-use super::{FRAME_BYTES, Feed, Stage, finish_or_drop};
+use super::{Feed, Stage, finish_or_drop};
 use crate::wire::frame::{self, FLAG_PUSH};
 use crate::wire::operation::Operation;
 use crate::wire::row::Row;
 use crate::wire::{convert, proto, record};
 
+/// A frame of a backlog is made in one go: this takes a tenth of a millisecond.
+const PIECE_BYTES: usize = 32 << 10;
 /// The field `conversations` of an `Attached`.
 const CONVERSATIONS: u32 = 1;
 
@@ -39,7 +41,7 @@ impl Feed {
 
     /// A frame of a backlog ends soon after so many bytes.
     fn piece_bytes(&self) -> usize {
-        FRAME_BYTES.min(self.bounds.outbound_bytes)
+        PIECE_BYTES.min(self.bounds.outbound_bytes)
     }
 
     /// The shards that are to be announced now, each with [`Feed::announce`]. Empty: there is nothing to do, and the next
