@@ -1,7 +1,7 @@
 //! Passwords: argon2id in a bounded pool.
 //!
 //! What always holds: hashes are made by threads of their own, one core's worth fewer than there are, which the system runs when nobody else
-//! wants to: no message waits for a hash; at most `limits.password_queue` wait, and who has gone meanwhile costs nothing; a look-up of a
+//! wants to: no message waits for a hash unless the cores are full; at most `limits.password_queue` wait, and who has gone meanwhile costs nothing; a look-up of a
 //! name nobody has costs the same as one of a name somebody has.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -15,12 +15,19 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::oneshot;
 
+use crate::spare::Spare;
 use crate::{Code, Fault, Limits};
 
 /// What somebody is told whom the pool has no place for: about a full queue's worth of hashes.
 const BUSY_RETRY_AFTER: Duration = Duration::from_secs(1);
-/// As `nice` counts: a ninth of what everybody else gets. With 19 it would be a seventieth, and at a node whose cores are full everybody who
-/// signs in would give up before his hash is made.
+/// Ten times what a hash takes. If there was no time to spare for it by then, the cores are full.
+const SPARED_WITHIN: Duration = Duration::from_millis(250);
+/// While so many wait a thread rests between hashes, for the reason that all long work does ([`crate::give_way()`]).
+const RUSH: usize = 4;
+/// About as long as a hash takes.
+const REST: Duration = Duration::from_millis(20);
+/// As `nice` counts: of full cores a ninth of what everybody else gets. With 19 it would be a seventieth, and everybody who signs in would give
+/// up before his hash is made.
 const KINDNESS: i32 = 10;
 
 /// The hash that is verified against when there is none: of a random password nobody knows, made with the parameters
@@ -29,7 +36,7 @@ const NOBODYS_PHC: &str =
     "$argon2id$v=19$m=19456,t=2,p=1$c2tlaW4ubm9ib2R5LnNhbHQ$2QmO2jBzXG7l2n4Tq0m1c1VdJm9iG7hQm3d1mYxk0yE";
 
 /// Something a thread does.
-type Work = Box<dyn FnOnce() + Send>;
+type Work = Box<dyn FnOnce(&Spare) + Send>;
 
 /// The pool. Its threads end with it.
 pub(super) struct Passwords {
@@ -46,9 +53,12 @@ impl Passwords {
     fn with_threads(threads: usize, limits: &Limits) -> Passwords {
         let (queue, work) = channel(limits.password_queue.max(1) as usize);
         let work = Arc::new(Mutex::new(work));
-        for _ in 0..threads {
+        // Nodes that share a machine begin at different cores.
+        for core in (std::process::id() as usize % (threads + 1)..).take(threads) {
             let work = Arc::clone(&work);
-            let started = std::thread::Builder::new().name("passwords".into()).spawn(move || serve(&work));
+            let started = Spare::start("passwords", core, SPARED_WITHIN).and_then(|spare| {
+                std::thread::Builder::new().name("passwords".into()).spawn(move || serve(&work, &spare))
+            });
             if let Err(error) = started {
                 tracing::error!(%error, "a thread for passwords could not be started");
             }
@@ -83,15 +93,15 @@ impl Passwords {
         .await
     }
 
-    async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Fault> {
+    async fn run<T: Send + 'static>(&self, work: impl Fn() -> T + Clone + Send + 'static) -> Result<T, Fault> {
         let (tell, told) = oneshot::channel();
-        let work = move || {
+        let work = move |spare: &Spare| {
             if !tell.is_closed() {
-                let _ = tell.send(work());
+                let _ = tell.send(spare.run(move || catch_unwind(AssertUnwindSafe(&work)).ok()));
             }
         };
         match self.queue.try_send(Box::new(work)) {
-            Ok(()) => told.await.map_err(|_| failed()),
+            Ok(()) => told.await.ok().flatten().ok_or_else(failed),
             Err(TrySendError::Full(_)) => Err(busy()),
             Err(TrySendError::Closed(_)) => Err(failed()),
         }
@@ -107,17 +117,21 @@ fn failed() -> Fault {
 }
 
 /// What a thread does until the pool is gone.
-fn serve(queue: &Mutex<Receiver<Work>>) {
+fn serve(queue: &Mutex<Receiver<Work>>, spare: &Spare) {
     // Linux keeps this by thread; where it cannot be had, hashes compete.
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::setpriority_process(Some(rustix::thread::gettid()), KINDNESS) {
         tracing::warn!(%error, "hashing passwords may delay messages: its priority could not be lowered");
     }
     loop {
-        let work = queue.lock().blocking_recv();
+        let (work, waiting) = {
+            let mut queue = queue.lock();
+            (queue.blocking_recv(), queue.len())
+        };
         let Some(work) = work else { return };
-        if catch_unwind(AssertUnwindSafe(work)).is_err() {
-            tracing::error!("checking a password has panicked");
+        work(spare);
+        if waiting >= RUSH {
+            std::thread::sleep(REST);
         }
     }
 }
@@ -181,19 +195,20 @@ mod tests {
     #[tokio::test]
     async fn the_pool_says_busy_when_its_queue_is_full_and_does_nothing_for_who_has_gone() {
         let pool = Passwords::with_threads(1, &Limits { password_queue: 2, ..Limits::default() });
-        let (begun, has_begun) = oneshot::channel();
-        let (end, ends) = std::sync::mpsc::channel::<()>();
+        let (begun, mut has_begun) = channel(2);
+        let end = Arc::new(std::sync::OnceLock::<()>::new());
+        let ends = Arc::clone(&end);
         let first = begin(pool.run(move || {
-            begun.send(()).unwrap();
-            ends.recv().unwrap();
+            let _ = begun.try_send(());
+            ends.wait();
         }));
-        has_begun.await.unwrap();
+        has_begun.recv().await.unwrap();
         assert_eq!(pool.check_room(), Ok(()));
         let (second, gone) = (begin(pool.run(|| 2)), begin(pool.run(|| -> u8 { panic!("nobody waits for this") })));
         assert_eq!(pool.run(|| ()).await.unwrap_err().code, Code::Busy);
         assert_eq!(pool.check_room(), Err(busy()));
         drop(gone);
-        end.send(()).unwrap();
+        end.set(()).unwrap();
         assert_eq!((first.await, second.await, pool.run(|| 7).await), (Ok(()), Ok(2), Ok(7)));
     }
 
