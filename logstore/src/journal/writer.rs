@@ -47,6 +47,8 @@ pub(crate) struct Writer {
     copy_starts: Vec<u32>,
     /// The block that is written and not synced.
     unsynced: Option<Unsynced>,
+    /// A bit for each of the last eight blocks: whether several shared it.
+    had_company: u8,
 }
 
 /// Where a block is that is not synced, and its bytes.
@@ -105,6 +107,7 @@ impl Writer {
             copies: Vec::new(),
             copy_starts: Vec::new(),
             unsynced: None,
+            had_company: 0,
         }
     }
 
@@ -153,11 +156,13 @@ impl Writer {
         self.go(step)
     }
 
-    /// Before it writes anything, whoever is about to append may: a sync costs as much for one frame as for many.
+    /// Before it writes anything, whoever is about to append may: a sync costs as much for one frame as for many. Not while most blocks
+    /// have one frame: nobody is about to then, and the core would go to some work in the background, for a whole slice.
     fn wait_for_step(&mut self, shared: &Shared, mut state: MutexGuard<'_, State>) -> Step {
         let mut is_idle = false;
         loop {
-            if !state.queue.is_empty() || self.proof == Proof::Missing {
+            let is_busy = self.had_company.count_ones() >= u8::BITS / 2;
+            if is_busy && (!state.queue.is_empty() || self.proof == Proof::Missing) {
                 MutexGuard::unlocked(&mut state, std::thread::yield_now);
             }
             match self.choose(&mut state, is_idle) {
@@ -225,6 +230,7 @@ impl Writer {
 
     fn take(&mut self, state: &mut State) {
         state.queue.take(&mut self.batch);
+        self.had_company = self.had_company << 1 | u8::from(self.batch.works.len() > 1);
         for shard in state.uncommitted.drain(..) {
             if let Some(state) = state.shards.get_mut(&shard) {
                 state.committed_unwritten = false;
