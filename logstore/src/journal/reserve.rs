@@ -19,7 +19,7 @@ use super::recovery;
 use super::state::Shared;
 
 /// Zeros are written in steps of this size, so that a node that closes need not wait for a whole file.
-const ZERO_STEP_BYTES: usize = 1 << 20;
+const ZERO_STEP_BYTES: usize = 256 << 10;
 /// Zeros are synced this often, so that the writer's syncs do not wait behind a long one.
 const ZERO_SYNC_STEPS: u64 = 4;
 
@@ -404,6 +404,8 @@ fn write_zeros(shared: &Shared, file: &dyn DataFile, path: &str, go_on: impl Fn(
         let step = (file_bytes - offset).min(ZERO_STEP_BYTES as u64);
         file.write_as(&zeros[..step as usize], offset, Parts::all(Part::JournalZeros)).context("write", path)?;
         offset += step;
+        // The writer may be waiting for this core.
+        std::thread::yield_now();
         if (offset / ZERO_STEP_BYTES as u64).is_multiple_of(ZERO_SYNC_STEPS) {
             file.sync_data().context("sync", path)?;
             go_on().context("finish", path)?;
