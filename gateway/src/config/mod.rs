@@ -371,12 +371,11 @@ impl Default for Config {
 }
 
 impl Config {
-    /// What `--dev` begins with: few shards, small files, and a longer tail for each shard.
+    /// What `--dev` begins with: few shards, small files and small caches.
     pub fn dev() -> Config {
         let mut config = Config { dev: true, shards: 4, ..Config::default() };
         config.journal.file_bytes = Size(64 << 20);
         config.journal.tail_cache_bytes = Size(128 << 20);
-        config.sequencer.tail_bytes = Size(64 << 20);
         config.sequencer.queue_bytes_max = Size(16 << 20);
         config.sequencer.row_cache_bytes = Size(64 << 20);
         config.sequencer.block_cache_bytes = Size(64 << 20);
