@@ -91,6 +91,11 @@ async fn serve(config: Config, around_damage: bool) -> Result<(), Failure> {
 
 /// Runs a gateway without a core.
 async fn serve_alone(config: Config) -> Result<(), Failure> {
+    // It has no large tables that would gain by huge pages, and the first touch of each stops a worker for up to 5 ms.
+    #[cfg(target_os = "linux")]
+    if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
+        tracing::warn!(%error, "huge pages stay on: many new connections at once may delay messages");
+    }
     let mut signals = Signals::new()?;
     let cores = config.gateway.cores.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     tracing::info!(cores, "a gateway alone: takes clients when a core answers");
