@@ -14,7 +14,6 @@ use serde::Serialize;
 
 use super::beside::{Beside, BesideReport};
 use super::cpu::Cpu;
-use super::crowd::give_way;
 use super::poll::{monotonic_ns, raise_open_files};
 use super::reader::Reader;
 use super::send::plan::{Texts, Window};
@@ -128,7 +127,8 @@ fn again_and_again(
     let (window, mut times) = (Window::after(WARMUP, seconds), 0);
     std::thread::scope(|scope| -> Result<(), Failure> {
         let others = beside.run(scope, window);
-        give_way();
+        // The device is another machine.
+        fanout::run_when_idle();
         while monotonic_ns() < window.to_ns {
             catch_up()?;
             times += 1;

@@ -32,8 +32,8 @@ use crate::bench::wire::{Malformed, RecordView, decode, each_record, error_of, p
 
 /// After the end: without anything new for so long, what is missing is lost.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// As `nice` counts: behind everybody else.
-const KINDEST: i32 = 19;
+/// Sockets that are read before the core is offered: even the idle class keeps one for a slice once it has it.
+const READ_IN_A_ROW: usize = 4;
 /// Longest turn.
 const TURN: Duration = Duration::from_millis(20);
 /// Between two looks at who connects next, while somebody is to.
@@ -47,7 +47,8 @@ const THROUGH_SAID: Duration = Duration::from_millis(1);
 /// Runs a process: everything it needs comes on stdin.
 pub fn run() -> anyhow::Result<()> {
     let (plan, orders) = listen()?;
-    give_way();
+    // Members of a crowd are other machines: that they share the server's cores is to cost nobody else's messages.
+    fanout::run_when_idle();
     raise_open_files();
     Hall::new(plan)?.serve(&orders)
 }
@@ -56,12 +57,6 @@ pub fn run() -> anyhow::Result<()> {
 fn stand_still(orders: &Receiver<Order>) -> anyhow::Result<()> {
     while orders.recv().is_ok() {}
     Ok(())
-}
-
-/// Members of a crowd are other machines: that they share the server's cores is to cost nobody else's messages. Of this thread.
-pub fn give_way() {
-    // Where it cannot be had, figures are only worse.
-    let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), KINDEST);
 }
 
 struct Hall {
@@ -190,7 +185,10 @@ impl Hall {
     fn turn(&mut self) -> anyhow::Result<()> {
         let mut ready = std::mem::take(&mut self.ready);
         self.poller.wait(if self.door.is_empty() { TURN } else { DOOR_LOOK }, |token| ready.push(token))?;
-        for at in ready.drain(..) {
+        for (read, at) in ready.drain(..).enumerate() {
+            if read % READ_IN_A_ROW == 0 {
+                std::thread::yield_now();
+            }
             if let Err(error) = self.attend(at) {
                 self.lose(at, error)?;
             }
@@ -212,6 +210,7 @@ impl Hall {
             // Of a closed loop nobody waits at the door.
             let due_ns = if self.back_within_ms.is_some() { due_ns } else { self.now_ns };
             self.let_in(at, due_ns)?;
+            std::thread::yield_now();
         }
         self.attach_over_tls()
     }

@@ -8,7 +8,7 @@ use anyhow::{bail, ensure};
 
 use super::half::Half;
 use super::poll::open_files_max;
-pub use hall::{give_way, run as run_hall};
+pub use hall::run as run_hall;
 pub use plan::{Arrival, CrowdPlan, CrowdReport};
 use plan::{Arriving, Order, Said};
 
