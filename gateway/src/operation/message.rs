@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use fanout::service::{Forward, HistoryPage, HistoryQuery};
-use logstore::id::{ClientMsgId, SeqId};
+use logstore::id::{ClientMsgId, ConversationId, SeqId};
 use prost::encoding::{encode_key, encode_varint};
 
 use super::conversation::page;
@@ -34,7 +34,7 @@ pub(super) async fn forward(core: &LocalCore, caller: Caller, body: Bytes) -> An
     let forward = Forward {
         from: convert::conversation_id(&request.conversation)?,
         messages: request.seq_ids.into_iter().map(SeqId).collect(),
-        to: convert::conversation_id(&request.to_conversation)?,
+        to: ConversationId(convert::id16(&request.to_conversation, "to_conversation")?),
         id: ClientMsgId(convert::id16(&request.client_msg_id, "client_msg_id")?),
         preview: request.preview,
     };
