@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use logstore::id::{ConversationId, SeqId};
 use tokio::sync::Notify;
 
+use crate::forwards::to;
 use crate::messages::{codes, query, texts};
 use crate::world::{SOON, World, id_now, outgoing};
 
@@ -19,6 +20,7 @@ use crate::world::{SOON, World, id_now, outgoing};
 #[derive(Default)]
 struct Moody {
     is_cross: AtomicBool,
+    is_away: AtomicBool,
     last_came: Notify,
 }
 
@@ -33,7 +35,7 @@ impl Judge for Moody {
                 self.last_came.notified().await;
             }
             let verdicts = questions.iter().map(|question| self.verdict(&question.message)).collect();
-            (!says("hm")).then_some(verdicts)
+            (!says("hm") && !self.is_away.load(Ordering::SeqCst)).then_some(verdicts)
         }
         .boxed()
     }
@@ -59,7 +61,7 @@ async fn asking() -> (World, Arc<Moody>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_is_refused_or_not_answered_for_is_told_so_and_nothing_is_stored() {
-    let (world, _) = asking().await;
+    let (world, judge) = asking().await;
     let [ann, ben] = world.users(["ann", "ben"]).await;
     let (group, direct) = (world.group(ann, &[]).await, ConversationId::direct(ann, ben));
     let connection = world.connection();
@@ -78,6 +80,13 @@ async fn who_is_refused_or_not_answered_for_is_told_so_and_nothing_is_stored() {
     for (text, expected) in [("no", Err(Code::Declined)), ("hm", Err(Code::Unchecked)), ("yes!", Ok(SeqId(5)))] {
         let edited = world.services.messages.edit(ann, (group, SeqId(2)), id_now(), (Bytes::new(), text.into())).await;
         assert_eq!(edited.map_err(|fault| fault.code), expected, "{text}");
+    }
+    for (mood, expected) in [(&judge.is_cross, Code::Declined), (&judge.is_away, Code::Unchecked)] {
+        mood.store(true, Ordering::SeqCst);
+        assert_eq!(
+            world.services.messages.forward(ann, to(direct, &[SeqId(1)], group)).await.unwrap_err().code,
+            expected
+        );
     }
     let page = world.services.messages.history(ann, query(group)).await.unwrap();
     assert_eq!(texts(&page), ["yes!", "yes again", "more"]);

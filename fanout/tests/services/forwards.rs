@@ -10,7 +10,7 @@ use prost::Message;
 use crate::media::picture;
 use crate::world::{World, id_now};
 
-fn to(from: ConversationId, messages: &[SeqId], to: ConversationId) -> Forward {
+pub fn to(from: ConversationId, messages: &[SeqId], to: ConversationId) -> Forward {
     Forward { from, messages: messages.to_vec(), to, id: id_now(), preview: String::new() }
 }
 

@@ -361,13 +361,13 @@ async fn a_bot_does_not_learn_from_an_edit_what_was_said_before_it_came() {
     let group = world.group(ann, &[]).await;
     let before = world.say(ann, group, "among us").await;
     world.services.groups.add(ann, group, vec![bot], id_now()).await.unwrap();
-    let after = world.say(ann, group, "hello").await;
+    let after = world.say(ann, group, "welcome").await;
     for (message, text) in [(before, "still among us"), (after, "hello, bot")] {
         let new = (Bytes::new(), text.into());
         world.services.messages.edit(ann, (group, message), id_now(), new).await.unwrap();
     }
     let heard = told.until_said("hello, bot").await;
-    assert!(heard.contains("hello") && !heard.contains("among us"), "{heard}");
+    assert!(heard.contains("welcome") && !heard.contains("among us"), "{heard}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

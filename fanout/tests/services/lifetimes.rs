@@ -24,6 +24,8 @@ struct Said {
     seq: SeqId,
     sender: UserId,
     over: Option<u64>,
+    /// Minutes; 0: for ever.
+    lasts: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -75,7 +77,7 @@ impl Story {
                 let (sender, text) = (self.users[user], format!("message {};", self.said.len()));
                 let seq = self.world.say(sender, self.places[place], &text).await;
                 let over = (self.lasts[place] > 0).then(|| self.minute + self.lasts[place]);
-                self.said.push(Said { place, seq, sender, over });
+                self.said.push(Said { place, seq, sender, over, lasts: self.lasts[place] });
             }
             Step::Last(place, minutes) => {
                 let groups = &self.world.services.groups;
@@ -101,11 +103,12 @@ impl Story {
     }
 
     async fn edit(&mut self, n: usize) {
-        let Said { place, seq, sender, .. } = self.said[n];
+        let Said { place, seq, sender, lasts, .. } = self.said[n];
         let content = Bytes::from(format!("message {n}; again"));
         let messages = &self.world.services.messages;
         let edited = messages.edit(sender, (self.places[place], seq), id_now(), (Bytes::new(), content)).await;
-        assert!(edited.is_err() || self.is_there(&self.said[n]), "message {n} is over, and was edited");
+        let may = self.is_there(&self.said[n]) && lasts == self.lasts[place];
+        assert_eq!(edited.is_ok(), may, "message {n}: {edited:?}");
     }
 
     fn is_there(&self, said: &Said) -> bool {

@@ -281,7 +281,7 @@ async fn a_conversation_that_has_had_enough_refuses_for_a_second_and_others_go_o
     assert!(why.retry_after_ms > 0);
     assert!(raw.send_texts(&quiet, &["psst"]).await.refusals.is_empty());
 
-    // Edits and reactions are messages, too; so many are on their way at once that a few seconds do not take them all.
+    // Edits, reactions and what is sent on are messages, too; so many are on their way at once that a few seconds do not take them all.
     let (conversation, asked) = (loud, 12);
     for n in 0..asked {
         let content = Bytes::from(n.to_string());
@@ -293,18 +293,27 @@ async fn a_conversation_that_has_had_enough_refuses_for_a_second_and_others_go_o
             extras: None,
         };
         raw.send(Operation::EditMessage, &edit).await;
+        let forward = proto::ForwardMessages {
+            conversation: conversation.clone(),
+            seq_ids: vec![seq_id],
+            to_conversation: conversation.clone(),
+            client_msg_id: new_id(),
+            preview: String::new(),
+        };
+        raw.send(Operation::ForwardMessages, &forward).await;
         let (conversation, reaction) = (conversation.clone(), n.to_string());
         let react = proto::React { conversation, seq_id, request_id: new_id(), reaction, remove: false };
         raw.send(Operation::React, &react).await;
     }
     let mut refused = BTreeMap::new();
-    for _ in 0..2 * asked {
+    for _ in 0..3 * asked {
         let frame = raw.frame().await.unwrap();
         if frame.header.flags & FLAG_ERROR != 0 {
             refused.insert(frame.header.operation, code(Err::<(), _>(proto::Error::decode(frame.body).unwrap())));
         }
     }
-    let expected = [Operation::EditMessage, Operation::React].map(|one| (one.number(), Some(Code::RateLimited)));
+    let expected = [Operation::EditMessage, Operation::ForwardMessages, Operation::React]
+        .map(|one| (one.number(), Some(Code::RateLimited)));
     assert_eq!(refused, BTreeMap::from(expected));
     node.drain().await;
 }

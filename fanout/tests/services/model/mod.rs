@@ -312,7 +312,7 @@ impl Done {
             // The service looks at the message first: who is no member hears that there is none, or that it is not his.
             (Act::Recall(_) | Act::Edit(_) | Act::React(..), Err(_), Err(_)) => true,
             // Of a group that is closed he hears that there is none, unless it was closed just now.
-            (Act::Join, Err(_), Err(_)) => true,
+            (Act::Join, Err(Code::NotMember), Err(Code::NoSuchConversation)) => true,
             (_, Err(expected), Err(code)) => expected == code,
             (_, Ok(makes_record), Ok(seq)) => makes_record == (seq > SeqId(0)),
             _ => false,

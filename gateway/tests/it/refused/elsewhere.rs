@@ -254,13 +254,6 @@ pub const ELSEWHERE: &[Elsewhere] = &[
         "no_send_that_is_refused_takes_a_place",
     ),
     (
-        &[Code::SlowMode],
-        "message.forward",
-        "a group in slow mode",
-        "sequencer/tests/it/state/group_edits.rs",
-        "in_slow_mode_a_member_waits_between_messages_and_owner_and_admins_do_not",
-    ),
-    (
         &[Code::Declined, Code::Unchecked],
         "message.send message.forward message.edit",
         "somebody who is asked first",

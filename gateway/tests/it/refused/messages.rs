@@ -247,6 +247,11 @@ pub const TABLE: &[Refusals] = &[
             ("ben", r#"{"conversation": "$group", "seq_ids": [99], "to_conversation": "$group"}"#, Code::BadRange),
             (
                 "ben",
+                r#"{"conversation": "$group", "seq_ids": [$said], "to_conversation": "$unhurried"}"#,
+                Code::SlowMode,
+            ),
+            (
+                "ben",
                 r#"{"conversation": "$group", "seq_ids": $too_many_users, "to_conversation": "$group"}"#,
                 Code::TooMany,
             ),
