@@ -228,7 +228,7 @@ pub(crate) mod tests {
     }
 
     pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
-        tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(future)
+        tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(future)
     }
 
     proptest! {
