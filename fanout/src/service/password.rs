@@ -97,11 +97,14 @@ impl Passwords {
         let (tell, told) = oneshot::channel();
         let work = move |spare: &Spare| {
             if !tell.is_closed() {
-                let _ = tell.send(spare.run(move || catch_unwind(AssertUnwindSafe(&work)).ok()));
+                match spare.run(move || catch_unwind(AssertUnwindSafe(&work))) {
+                    Ok(done) => drop(tell.send(done)),
+                    Err(_) => tracing::error!("checking a password has panicked"),
+                }
             }
         };
         match self.queue.try_send(Box::new(work)) {
-            Ok(()) => told.await.ok().flatten().ok_or_else(failed),
+            Ok(()) => told.await.map_err(|_| failed()),
             Err(TrySendError::Full(_)) => Err(busy()),
             Err(TrySendError::Closed(_)) => Err(failed()),
         }
