@@ -12,13 +12,15 @@ use logstore::id::{
     BodyHash, ClientMsgId, ConnectionId, ConversationId, LogIndex, Ordinal, SeqId, ServerMsgId, TimeMs, UserId,
 };
 use logstore::{BodyPlace, RecordHead, RecordKind};
-use sequencer::{Applied, CommittedRecord, TailBatch};
+use sequencer::{Applied, CommittedRecord, CursorMoved, TailBatch};
 
 use super::Node;
 use crate::config::{Config, Size};
 use crate::connection::feed::{Bounds, Feed};
 use crate::connection::{Connection, Due, SignedIn};
 use crate::session::{Entered, Gateway};
+use crate::wire::frame;
+use crate::wire::operation::Operation;
 
 const CONNECTIONS: usize = 200;
 /// Longer than anything here takes on a busy machine.
@@ -166,5 +168,31 @@ async fn connections_whose_tail_was_cut_announce_themselves_as_there_are_places(
     drop(places);
     caught_up(&connections).await;
     drop(connections);
+    node.drain().await;
+}
+
+// On one thread: nothing more is given until the test waits.
+#[tokio::test]
+async fn the_last_of_a_crowd_hears_of_a_cursor_after_the_record_and_the_others_get_theirs_unasked() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = node(dir.path()).await;
+    let gateway = &node.parts.gateway;
+    let mut members = attached(gateway).await;
+    members.sort_by_key(|member| member.connection().id());
+    gateway.deliver(record(gateway, 1, RecordKind::TEXT, &members));
+    let last = members.pop().unwrap();
+    assert!(!takes_something(last.connection()), "it is not his turn yet");
+
+    let (conversation, user, read) = (ConversationId::group(1), UserId(1), SeqId(1));
+    let moved = CursorMoved { conversation, user, delivered: read, read, read_ordinal: Ordinal(1), kept: None };
+    gateway.receipts(gateway.shards()[0], vec![(moved, 0..1)], vec![last.connection().id()]);
+    let mut out = last.connection().update(|shared| shared.out.split()).unwrap();
+    let told = std::iter::from_fn(|| frame::decode(&mut out, 1 << 20).unwrap()).map(|frame| frame.header.operation);
+    assert_eq!(told.collect::<Vec<_>>(), [Operation::Deliver, Operation::Receipts].map(Operation::number));
+    for member in &members {
+        wait_until(|| takes_something(member.connection())).await;
+    }
+    assert!(!takes_something(last.connection()), "he has got it");
+    drop((members, last));
     node.drain().await;
 }

@@ -5,13 +5,14 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::BytesMut;
 use fanout::give_way;
 use fanout::tail::{Crowd, Delivery};
 use logstore::id::{ConnectionId, ConversationName, LogIndex};
 use logstore::{BodyPlace, RecordHead};
-use parking_lot::RwLockReadGuard;
+use parking_lot::{Mutex, RwLockReadGuard};
 use sequencer::CursorMoved;
 use sequencer::state::without_content;
 
@@ -101,24 +102,20 @@ impl Scratch {
 /// A shard's way to the connections.
 #[derive(Default)]
 pub(super) struct Outlet {
-    handout: Handout,
-    /// A task gives what is owed.
-    is_served: bool,
+    handout: Mutex<Handout>,
+    /// Something may be owed, and a task gives it. Changed under the lock.
+    is_served: AtomicBool,
 }
 
 impl Gateway {
     /// Gives every connection its records of a shard's next entry: a few at once, the others soon.
     pub(super) fn give(&self, slot: usize, index: LogIndex, records: Encoded<'_>) {
         let entry = Part { index, records, patient: &records.patient() };
-        let mut outlet = self.outlets[slot].lock();
-        let mut giving = Giving::new(self, slot, Wakes::default());
-        outlet.handout.enter(entry, &mut |part| giving.give(part));
-        giving.finish();
-        if !outlet.handout.is_settled()
-            && !outlet.is_served
-            && let Some(gateway) = self.me.upgrade()
-        {
-            outlet.is_served = true;
+        let is_to_serve = self.hand_out(slot, Wakes::default(), |handout, giving| {
+            handout.enter(entry, &mut |part| giving.give(part));
+            !handout.is_settled() && !self.outlets[slot].is_served.swap(true, Ordering::AcqRel)
+        });
+        if is_to_serve && let Some(gateway) = self.me.upgrade() {
             self.spawn(async move {
                 while gateway.give_more(slot) {
                     give_way().await;
@@ -129,26 +126,45 @@ impl Gateway {
 
     /// Gives some of what is owed; says whether there is more.
     fn give_more(&self, slot: usize) -> bool {
-        let mut outlet = self.outlets[slot].lock();
-        let mut giving = Giving::new(self, slot, Wakes::in_turn());
-        outlet.handout.step(&mut |part| giving.give(part));
-        giving.finish();
-        outlet.is_served = !outlet.handout.is_settled();
-        outlet.is_served
+        self.hand_out(slot, Wakes::in_turn(), |handout, giving| {
+            handout.step(&mut |part| giving.give(part));
+            self.outlets[slot].is_served.store(!handout.is_settled(), Ordering::Release);
+            !handout.is_settled()
+        })
     }
 
     /// Gives all that is owed of any shard.
     pub(crate) fn settle(&self) {
-        for (slot, outlet) in self.outlets.iter().enumerate() {
-            let mut outlet = outlet.lock();
-            let mut giving = Giving::new(self, slot, Wakes::in_turn());
-            outlet.handout.settle(&mut |part| giving.give(part));
-            giving.finish();
+        for slot in self.owing() {
+            self.hand_out(slot, Wakes::in_turn(), |handout, giving| handout.settle(&mut |part| giving.give(part)));
         }
+    }
+
+    /// The same to some connections.
+    fn settle_with(&self, connections: impl Iterator<Item = ConnectionId> + Clone) {
+        for slot in self.owing() {
+            self.hand_out(slot, Wakes::default(), |handout, giving| {
+                connections.clone().for_each(|to| handout.settle_with(to, &mut |part| giving.give(part)));
+            });
+        }
+    }
+
+    fn owing(&self) -> impl Iterator<Item = usize> {
+        (0..self.outlets.len()).filter(|&slot| self.outlets[slot].is_served.load(Ordering::Acquire))
+    }
+
+    /// The handout is locked first, then the registry.
+    fn hand_out<T>(&self, slot: usize, wakes: Wakes, act: impl FnOnce(&mut Handout, &mut Giving<'_>) -> T) -> T {
+        let mut handout = self.outlets[slot].handout.lock();
+        let mut giving = Giving { gateway: self, slab: self.registry.read(), slot, wakes, given: 0 };
+        let done = act(&mut handout, &mut giving);
+        self.figures.delivered(giving.given);
+        giving.wakes.finish(self);
+        done
     }
 }
 
-/// Parts of a shard's entries on their way into queues. The outlet is locked first, then the registry.
+/// Parts of a shard's entries on their way into queues.
 struct Giving<'a> {
     gateway: &'a Gateway,
     slab: RwLockReadGuard<'a, Slab>,
@@ -158,10 +174,6 @@ struct Giving<'a> {
 }
 
 impl Giving<'_> {
-    fn new(gateway: &Gateway, slot: usize, wakes: Wakes) -> Giving<'_> {
-        Giving { gateway, slab: gateway.registry.read(), slot, wakes, given: 0 }
-    }
-
     fn give(&mut self, Part { index, records: Encoded { bytes, spots, pairs }, patient }: Part<'_>) {
         let Some(connection) = self.slab.get(pairs[0].0) else { return };
         let spots = pairs.iter().map(|&(_, number)| &spots[number as usize]);
@@ -178,11 +190,6 @@ impl Giving<'_> {
             self.gateway.check_session(connection);
         }
         self.given += spots.filter(|spot| spot.origin != connection.id()).count() as u64;
-    }
-
-    fn finish(self) {
-        self.gateway.figures.delivered(self.given);
-        self.wakes.finish(self.gateway);
     }
 }
 
@@ -202,12 +209,14 @@ impl Encoded<'_> {
 
 /// Tells cursors that moved, each to those it concerns.
 pub(super) fn give_receipts(gateway: &Gateway, moved: &[(CursorMoved, Range<u32>)], connections: &[ConnectionId]) {
-    let slab = gateway.registry.read();
     let mut pairs = Vec::new();
     for ((_, to), number) in moved.iter().zip(0u32..) {
         pairs.extend(connections[to.start as usize..to.end as usize].iter().map(|&connection| (connection, number)));
     }
     pairs.sort_unstable();
+    // Behind the records before them: a device drops its draft when a message of its user comes.
+    gateway.settle_with(pairs.iter().map(|pair| pair.0));
+    let slab = gateway.registry.read();
     for group in pairs.chunk_by(|a: &(ConnectionId, u32), b| a.0 == b.0) {
         let Some(connection) = slab.get(group[0].0) else { continue };
         let receipts = || group.iter().map(|&(_, number)| convert::receipt(&moved[number as usize].0)).collect();

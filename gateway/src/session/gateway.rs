@@ -55,7 +55,7 @@ pub struct Gateway {
     shards: Arc<[ShardId]>,
     /// One a shard: its deliveries come one at a time.
     scratch: Box<[Mutex<Scratch>]>,
-    pub(super) outlets: Box<[Mutex<Outlet>]>,
+    pub(super) outlets: Box<[Outlet]>,
     pub(super) registry: Registry,
     pub(super) figures: Figures,
     attaching: Semaphore,
@@ -82,7 +82,7 @@ impl Gateway {
         let gateway = Arc::new_cyclic(|me| Gateway {
             id: GatewayId(rand::random()),
             scratch: shards.iter().map(|_| Mutex::default()).collect(),
-            outlets: shards.iter().map(|_| Mutex::default()).collect(),
+            outlets: shards.iter().map(|_| Outlet::default()).collect(),
             registry: Registry::new(&limits, rand::random()),
             figures: Figures::new(),
             attaching: Semaphore::new(ATTACHING_MAX),

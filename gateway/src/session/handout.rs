@@ -52,7 +52,7 @@ impl Handout {
     pub(super) fn enter(&mut self, entry: Part<'_>, give: &mut impl FnMut(Part<'_>)) {
         let mut rest = entry.records.pairs;
         for pairs in rest.chunk_by(|a, b| a.0 == b.0).take(GIVEN_AT_ONCE) {
-            self.0.iter_mut().for_each(|owed| owed.give_to(pairs[0].0, give));
+            self.settle_with(pairs[0].0, give);
             give(Part { records: Encoded { pairs, ..entry.records }, ..entry });
             rest = &rest[pairs.len()..];
         }
@@ -74,6 +74,11 @@ impl Handout {
                 return;
             }
         }
+    }
+
+    /// Gives all that is owed to one connection.
+    pub(super) fn settle_with(&mut self, connection: ConnectionId, give: &mut impl FnMut(Part<'_>)) {
+        self.0.iter_mut().for_each(|owed| owed.give_to(connection, give));
     }
 
     /// Gives all that is owed.
