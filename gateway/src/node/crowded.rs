@@ -13,6 +13,7 @@ use logstore::id::{
 };
 use logstore::{BodyPlace, RecordHead, RecordKind};
 use sequencer::{Applied, CommittedRecord, CursorMoved, TailBatch};
+use tokio::task::unconstrained;
 
 use super::Node;
 use crate::config::{Config, Size};
@@ -155,14 +156,15 @@ async fn connections_whose_tail_was_cut_announce_themselves_as_there_are_places(
     let gateway = &node.parts.gateway;
     let connections = attached(gateway).await;
     let mut places = Vec::new();
-    while let Some(Some(place)) = gateway.place_to_attach().now_or_never() {
+    // A task that has done much in one go is made to wait, even for a place that is free.
+    while let Some(Some(place)) = unconstrained(gateway.place_to_attach()).now_or_never() {
         places.push(place);
     }
     assert!(places.len() < CONNECTIONS / 4, "a few at a time");
 
     gateway.reset(gateway.shards()[0], LogIndex(1));
     for connection in connections.iter().map(Entered::connection) {
-        wait_until(|| connection.rounds().now_or_never().is_none()).await;
+        wait_until(|| unconstrained(connection.rounds()).now_or_never().is_none()).await;
     }
     assert!(!connections.iter().any(|one| takes_something(one.connection())), "all want to, and none does");
     drop(places);
