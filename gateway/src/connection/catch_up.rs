@@ -3,6 +3,7 @@
 //! One such task runs per connection at a time, while some shard of it is wanted (see [`super::feed`]).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use fanout::give_way;
@@ -29,7 +30,7 @@ const BEHIND_MAX: u32 = 10;
 pub async fn run(gateway: Arc<Gateway>, connection: Arc<Connection>) {
     let Some(who) = connection.who() else { return };
     let _one_at_a_time = connection.rounds().await;
-    let follower = Follower { connection: &connection, who };
+    let follower = Follower { connection: &connection, who, is_ahead: AtomicBool::new(false) };
     loop {
         let begun = connection.update(|s| s.feed.as_mut().map(|feed| feed.begin_round()));
         let slots = begun.flatten().unwrap_or_default();
@@ -46,24 +47,47 @@ pub async fn run(gateway: Arc<Gateway>, connection: Arc<Connection>) {
 struct Follower<'a> {
     connection: &'a Connection,
     who: SignedIn,
+    /// A shard has been behind its cursor.
+    is_ahead: AtomicBool,
+}
+
+impl Follower<'_> {
+    /// A cursor is what a client says: who has one that is waited for does not keep others from their places.
+    async fn place<'a>(&self, gateway: &'a Gateway) -> Place<'a> {
+        match self.is_ahead.load(Ordering::Relaxed) {
+            true => gateway.place_to_wait().await,
+            false => gateway.place_to_attach().await,
+        }
+    }
 }
 
 /// One shard, one round. Whatever fails leaves the shard wanted, for the next round.
 async fn catch_up(gateway: &Gateway, follower: &Follower<'_>, slot: usize) {
-    let mut place = gateway.place_to_attach().await;
+    let mut place = follower.place(gateway).await;
     let announced = follower.connection.update(|s| s.feed.as_mut().and_then(|feed| feed.announce(slot)));
     let Some(wish) = announced.flatten() else { return };
-    match announce(gateway, follower, wish).await {
+    match announce(gateway, follower, wish, &mut place).await {
         Some(answer) => {
             if write(follower, wish, &answer, &mut place).await.is_some() {
                 counter!("skein_attaches_total").increment(1);
             }
         }
-        None => tokio::time::sleep(RETRY_AFTER).await,
+        None => pause(&mut place).await,
     }
 }
 
-async fn announce(gateway: &Gateway, follower: &Follower<'_>, wish: Wish) -> Option<Missed> {
+/// Between two attempts somebody else has the place.
+async fn pause(place: &mut Place<'_>) {
+    *place = None;
+    tokio::time::sleep(RETRY_AFTER).await;
+}
+
+async fn announce<'a>(
+    gateway: &'a Gateway,
+    follower: &Follower<'_>,
+    wish: Wish,
+    place: &mut Place<'a>,
+) -> Option<Missed> {
     let announcement = Announcement {
         gateway: gateway.id(),
         connection: follower.connection.id(),
@@ -79,8 +103,10 @@ async fn announce(gateway: &Gateway, follower: &Follower<'_>, wish: Wish) -> Opt
                 give_up(follower, wish, false);
                 return None;
             }
-            _ => tokio::time::sleep(RETRY_AFTER).await,
+            _ => follower.is_ahead.store(true, Ordering::Relaxed),
         }
+        pause(place).await;
+        *place = follower.place(gateway).await;
         if !waits_for(follower, wish) {
             return None;
         }

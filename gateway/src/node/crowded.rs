@@ -38,14 +38,20 @@ async fn node(dir: &Path) -> Node {
 
 /// Connections that have all there is.
 async fn attached(gateway: &Arc<Gateway>) -> Vec<Entered> {
-    let connections: Vec<Entered> = (0..CONNECTIONS).map(|_| gateway.enter().unwrap()).collect();
+    let connections = attaching(gateway, CONNECTIONS, LogIndex(0));
+    caught_up(&connections).await;
+    connections
+}
+
+/// So many that have just come with this cursor.
+fn attaching(gateway: &Arc<Gateway>, count: usize, cursor: LogIndex) -> Vec<Entered> {
+    let connections: Vec<Entered> = (0..count).map(|_| gateway.enter().unwrap()).collect();
     for connection in connections.iter().map(Entered::connection) {
         connection.sign_in(SignedIn { user: UserId(1), session: 0, sign_outs: 0, attached: true, bodies: true });
-        let feed = Feed::new(connection.id(), gateway.shards(), &[LogIndex(0)], Bounds::new(gateway.limits()));
+        let feed = Feed::new(connection.id(), gateway.shards(), &[cursor], Bounds::new(gateway.limits()));
         connection.update(|shared| shared.feed = Some(Box::new(feed)));
         gateway.catch_up(connection);
     }
-    caught_up(&connections).await;
     connections
 }
 
@@ -170,6 +176,25 @@ async fn connections_whose_tail_was_cut_announce_themselves_as_there_are_places(
     drop(places);
     caught_up(&connections).await;
     drop(connections);
+    node.drain().await;
+}
+
+// On one thread: tasks take places in the order in which they were made.
+#[tokio::test]
+async fn cursors_that_are_ahead_of_the_log_keep_nobody_from_attaching_and_are_told_everything_in_the_end() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = node(dir.path()).await;
+    let gateway = &node.parts.gateway;
+    let mut places = Vec::new();
+    while let Some(Some(place)) = unconstrained(gateway.place_to_wait()).now_or_never() {
+        places.push(place);
+    }
+    let ahead = attaching(gateway, places.len(), LATER);
+    let others = attached(gateway).await;
+    assert!(!ahead.iter().any(|one| takes_something(one.connection())), "they wait apart");
+    drop(places);
+    caught_up(&ahead).await;
+    drop((ahead, others));
     node.drain().await;
 }
 

@@ -59,6 +59,8 @@ pub struct Gateway {
     pub(super) registry: Registry,
     pub(super) figures: Figures,
     attaching: Semaphore,
+    /// As many places again, for those whose cursors are ahead of a shard.
+    waiting: Semaphore,
     checking: Turns,
     pub(super) showing: Semaphore,
     /// One a worker: what others ask a core for waits behind so many tokens.
@@ -86,6 +88,7 @@ impl Gateway {
             registry: Registry::new(&limits, rand::random()),
             figures: Figures::new(),
             attaching: Semaphore::new(ATTACHING_MAX),
+            waiting: Semaphore::new(ATTACHING_MAX),
             checking: Turns::default(),
             showing: Semaphore::new(SHOWN_MAX),
             asking: Turns::of(workers),
@@ -257,6 +260,11 @@ impl Gateway {
     /// Waits for a place among those that are being brought up to date.
     pub(crate) async fn place_to_attach(&self) -> Option<SemaphorePermit<'_>> {
         self.attaching.acquire().await.ok()
+    }
+
+    /// The same among those who wait for a shard to reach their cursor.
+    pub(crate) async fn place_to_wait(&self) -> Option<SemaphorePermit<'_>> {
+        self.waiting.acquire().await.ok()
     }
 
     /// Does something later, from wherever a core has called.
