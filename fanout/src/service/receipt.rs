@@ -122,7 +122,7 @@ impl Receipts {
         readers::of_message(&self.inner.core, reader, query).await
     }
 
-    /// Replicates everything pending (at disconnect, drain and shutdown).
+    /// Replicates everything pending (at drain and shutdown).
     pub async fn flush(&self) {
         self.inner.flush().await;
     }

@@ -245,6 +245,26 @@ impl Feed {
         !self.lagging && out.len() < self.bounds.outbound_bytes
     }
 
+    /// Whether cursors of the connection's own user are to be queued. They are no hints: a later step would pass them, and no attach would tell
+    /// them. So they go beyond the bound, and the reader lags from then on.
+    pub fn takes_own_cursors(&mut self, out: &BytesMut) -> bool {
+        let takes = !self.lagging;
+        if out.len() >= self.bounds.outbound_bytes {
+            self.lag();
+        }
+        takes
+    }
+
+    /// What the user keeps of a conversation has changed, and is told at once. An answer that is on its way may have a row from before that, which
+    /// the device would take for newer: another one follows it.
+    pub fn kept_changed(&mut self) {
+        for slot in &mut self.slots {
+            if let Stage::Holding(held) = &mut slot.stage {
+                held.give_up();
+            }
+        }
+    }
+
     /// The tail of a shard was cut: what lies below its floor is known to the log alone.
     pub fn reset(&mut self, slot: usize) -> Then {
         self.slots[slot].stage = Stage::Wanted;

@@ -588,3 +588,29 @@ fn what_is_remembered_of_conversations_is_bounded() {
         client.out.clear();
     }
 }
+
+#[test]
+fn own_cursors_go_into_a_full_queue_once_and_the_log_tells_the_rest() {
+    let mut client = Client::live(5);
+    assert!(client.feed.takes_own_cursors(&client.out));
+    client.out.resize(BOUNDS.outbound_bytes, 0);
+    assert!(!client.feed.takes_hints(&client.out));
+    assert!(client.feed.takes_own_cursors(&client.out), "the next step would pass them");
+    assert!(!client.feed.takes_own_cursors(&client.out));
+    client.out.clear();
+    assert_eq!(client.feed.drained(0), Then::CatchUp);
+    assert_eq!(client.begin()[0].taken, LogIndex(5));
+}
+
+#[test]
+fn an_answer_that_was_overtaken_by_what_the_user_keeps_is_followed_by_another() {
+    let mut client = Client::new(&[0]);
+    let wish = client.begin()[0];
+    client.feed.kept_changed();
+    client.answer(wish, 7, &[(1, 3)], &[]);
+    assert_eq!(client.pushes(), [Push::Attached(vec![(1, 3)], 7)]);
+    let again = client.begin()[0];
+    assert_eq!(again.taken, LogIndex(7));
+    client.answer(again, 8, &[(1, 3)], &[]);
+    assert_eq!(client.pushes(), [Push::Attached(vec![(1, 3)], 8), Push::CaughtUp(0, 8, true)]);
+}

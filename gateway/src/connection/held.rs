@@ -42,11 +42,15 @@ impl Held {
         }
         let length: usize = spots.clone().map(|spot| (spot.end - spot.start) as usize + size_of::<Spot>()).sum();
         if length + ENTRY_BYTES > room {
-            *self = Held { overflown: true, ..Held::default() };
-            return;
+            return self.give_up();
         }
         self.bytes += length + ENTRY_BYTES;
         self.entries.push(HeldEntry::copy(index, spots, bytes));
+    }
+
+    /// Holds nothing any more: the shard is announced again when its answer has come.
+    pub(super) fn give_up(&mut self) {
+        *self = Held { overflown: true, ..Held::default() };
     }
 }
 

@@ -3,7 +3,7 @@
 //! What always holds: entries of a shard leave in their order; the queue is bounded in bytes; when it is full everything in it is
 //! dropped and each shard that lost something is reset, so that the gateway's connections read it from the log.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -49,6 +49,8 @@ struct Queue {
     news: VecDeque<proto::News>,
     bytes: usize,
     crowds: ToldCrowds,
+    /// By shard, the last entry whose receipts may be among the news: they do not say so themselves.
+    receipts_upto: BTreeMap<u32, u64>,
 }
 
 impl Followed {
@@ -145,7 +147,9 @@ impl TailSink for Followed {
         }
         drop(scratch);
         if !delivery.receipts.is_empty() {
-            self.push(news::What::Receipts(convert::receipts(&delivery.receipts, &delivery.connections)));
+            let receipts = convert::receipts(&delivery.receipts, &delivery.connections);
+            self.queue.lock().push_receipts(delivery.shard, delivery.batch.applied.index, receipts);
+            self.fresh.notify_one();
         }
     }
 
@@ -176,6 +180,11 @@ impl Queue {
         self.push(proto::News { what: Some(news::What::Entry(entry)) });
     }
 
+    fn push_receipts(&mut self, shard: ShardId, index: LogIndex, receipts: proto::Receipts) {
+        self.receipts_upto.insert(u32::from(shard.0), index.0);
+        self.push(proto::News { what: Some(news::What::Receipts(receipts)) });
+    }
+
     fn push(&mut self, news: proto::News) {
         self.bytes += news.encoded_len();
         self.news.push_back(news);
@@ -187,7 +196,7 @@ impl Queue {
     /// Drops entries and receipts; what remains is little.
     fn lose(&mut self) {
         tracing::warn!(bytes = self.bytes, "a gateway reads too slowly: its connections announce anew");
-        let mut resets: Vec<proto::Reset> = Vec::new();
+        let mut floors = std::mem::take(&mut self.receipts_upto);
         let mut kept = Vec::new();
         for news in std::mem::take(&mut self.news) {
             let (shard, floor) = match news.what {
@@ -199,14 +208,12 @@ impl Queue {
                 }
                 _ => continue,
             };
-            match resets.iter_mut().find(|reset| reset.shard == shard) {
-                Some(reset) => reset.floor = reset.floor.max(floor),
-                None => resets.push(proto::Reset { shard, floor }),
-            }
+            floors.entry(shard).and_modify(|known| *known = floor.max(*known)).or_insert(floor);
         }
         self.crowds.begin_anew();
         self.bytes = 0;
-        let resets = resets.into_iter().map(|reset| proto::News { what: Some(news::What::Reset(reset)) });
+        let resets = floors.into_iter().map(|(shard, floor)| news::What::Reset(proto::Reset { shard, floor }));
+        let resets = resets.map(|reset| proto::News { what: Some(reset) });
         for news in resets.chain(kept) {
             self.bytes += news.encoded_len();
             self.news.push_back(news);
@@ -222,6 +229,9 @@ impl Queue {
             taken.push(news);
         }
         self.bytes -= bytes;
+        if self.news.is_empty() {
+            self.receipts_upto.clear();
+        }
         taken
     }
 }
@@ -247,6 +257,17 @@ mod tests {
         assert_eq!(told[..2], [reset(1, 6), reset(2, 8)]);
         assert!(matches!(&told[2..], [news::What::Entry(entry)] if entry.index == 7), "what comes later follows");
         assert_eq!(queue.bytes, 0);
+    }
+
+    #[test]
+    fn a_shard_that_has_lost_nothing_but_receipts_is_reset_too() {
+        let mut queue = Queue::default();
+        queue.push_receipts(ShardId(3), LogIndex(4), proto::Receipts::default());
+        assert_eq!(queue.take().len(), 1);
+        queue.push_receipts(ShardId(2), LogIndex(8), proto::Receipts::default());
+        queue.push(entry(1, 6, QUEUE_BYTES_MAX));
+        let told: Vec<_> = queue.take().into_iter().filter_map(|news| news.what).collect();
+        assert_eq!(told, [(1, 6), (2, 8)].map(|(shard, floor)| news::What::Reset(proto::Reset { shard, floor })));
     }
 
     #[test]

@@ -20,8 +20,8 @@ use super::Gateway;
 use super::handout::{Handout, Part};
 use super::registry::Slab;
 use super::wake::Wakes;
-use crate::connection::Due;
 use crate::connection::feed::{Spot, Then};
+use crate::connection::{Connection, Due};
 use crate::wire::frame::{self, FLAG_PUSH};
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto, record};
@@ -219,13 +219,23 @@ pub(super) fn give_receipts(gateway: &Gateway, moved: &[(CursorMoved, Range<u32>
     let slab = gateway.registry.read();
     for group in pairs.chunk_by(|a: &(ConnectionId, u32), b| a.0 == b.0) {
         let Some(connection) = slab.get(group[0].0) else { continue };
-        let receipts = || group.iter().map(|&(_, number)| convert::receipt(&moved[number as usize].0)).collect();
-        connection.update(|shared| {
-            let wanted = shared.feed.as_ref().is_some_and(|feed| feed.takes_hints(&shared.out));
-            if wanted && !shared.without_receipts {
-                let receipts = proto::Receipts { receipts: receipts() };
-                frame::encode(&mut shared.out, FLAG_PUSH, Operation::Receipts.number(), 0, &receipts);
-            }
-        });
+        tell_cursors(connection, group.iter().map(|&(_, number)| &moved[number as usize].0));
     }
+}
+
+/// Those of others are hints; a device does not go without its user's own.
+fn tell_cursors<'a>(connection: &Connection, cursors: impl Iterator<Item = &'a CursorMoved> + Clone) {
+    let user = connection.who().map(|who| who.user);
+    let has_own = cursors.clone().any(|moved| Some(moved.user) == user);
+    connection.update(|shared| {
+        let Some(feed) = shared.feed.as_mut().filter(|_| !shared.without_receipts) else { return };
+        if cursors.clone().any(|moved| moved.kept.is_some()) {
+            feed.kept_changed();
+        }
+        let is_taken = if has_own { feed.takes_own_cursors(&shared.out) } else { feed.takes_hints(&shared.out) };
+        if is_taken {
+            let receipts = proto::Receipts { receipts: cursors.map(convert::receipt).collect() };
+            frame::encode(&mut shared.out, FLAG_PUSH, Operation::Receipts.number(), 0, &receipts);
+        }
+    });
 }
