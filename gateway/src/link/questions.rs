@@ -146,10 +146,12 @@ impl Asking {
 
     fn here(&self, here: proto::Here) -> Result<(), Malformed> {
         let device = wire::device_of(here.device.ok_or(Malformed("a device"))?, self.followed.id());
-        match self.prove(UserId(here.user), &here.proof, IS_TOLD) {
-            Ok(_) => self.served.core.clone().here(UserId(here.user), Arc::new(device)),
-            Err(fault) => self.followed.hint(&Hint::Leave(fault), &[device.connection]),
+        let (user, connection) = (UserId(here.user), device.connection);
+        match self.prove(user, &here.proof, IS_TOLD) {
+            Ok(_) => self.served.core.clone().here(user, Arc::new(device)),
+            Err(fault) => self.followed.hint(&Hint::Leave(fault), &[connection]),
         }
+        take_back_if_over(&self.served.core, &self.followed, connection, user);
         Ok(())
     }
 
@@ -197,9 +199,7 @@ impl Asking {
         let announcing = tokio::spawn(async move {
             let room = attaching.acquire_owned().await.ok();
             let answer = core.announce(shard, announcement).await;
-            if followed.is_over() {
-                core.tails.detach(announcement.gateway, announcement.connection, announcement.user);
-            }
+            take_back_if_over(&core, &followed, announcement.connection, announcement.user);
             let answers = match answer {
                 Ok(missed) => attached(missed),
                 Err(Unannounced::Behind) => vec![answer::What::Behind(true)],
@@ -213,12 +213,16 @@ impl Asking {
 
     /// Who has missed nothing, as most after a moment without a network, needs no task and no room.
     fn announce_now(&self, shard: ShardId, announcement: Announcement) -> Option<Vec<answer::What>> {
-        let tails = &self.served.core.tails;
-        let attachment = tails.announce_now(shard, announcement)?;
-        if self.followed.is_over() {
-            tails.detach(announcement.gateway, announcement.connection, announcement.user);
-        }
+        let attachment = self.served.core.tails.announce_now(shard, announcement)?;
+        take_back_if_over(&self.served.core, &self.followed, announcement.connection, announcement.user);
         Some(attached(attachment.into()))
+    }
+}
+
+/// Questions have streams of their own: what one has entered may have come after its gateway was forgotten, and would stay for ever.
+fn take_back_if_over(core: &LocalCore, followed: &Followed, connection: ConnectionId, user: UserId) {
+    if followed.is_over() {
+        core.tails.detach(followed.id(), connection, user);
     }
 }
 
