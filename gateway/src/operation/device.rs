@@ -150,14 +150,14 @@ fn most_of(class: DeviceClass, limits: &Limits) -> u64 {
     of_class.min(limits.class_devices)
 }
 
-/// Those that give way, each with the limit that it is above. A device that has connected again is still one.
+/// Those that give way, each with the limit that it is above. A device that has connected again is still one, if it has a name.
 fn too_many(newest_first: &[Device], limits: &Limits) -> Vec<(ConnectionId, u64)> {
     let (mut kept, mut closing) = (Vec::<&Device>::new(), Vec::new());
     for device in newest_first {
         let alike: Vec<&Device> = kept.iter().copied().filter(|other| other.class == device.class).collect();
         let (of_class, of_all) = (most_of(device.class, limits), limits.user_devices);
         match () {
-            () if alike.iter().any(|other| other.name == device.name) => {}
+            () if !device.name.is_empty() && alike.iter().any(|other| other.name == device.name) => {}
             () if alike.len() as u64 >= of_class => closing.push((device.connection, of_class)),
             () if kept.len() as u64 >= of_all => closing.push((device.connection, of_all)),
             () => kept.push(device),
@@ -230,6 +230,12 @@ mod tests {
     fn only_the_newest_device_stays_where_only_one_may() {
         let others = [4, 3, 2, 1].map(|connection| (ConnectionId(connection), 1));
         assert_eq!(closed(|limits| limits.user_devices = 1), others);
+    }
+
+    #[test]
+    fn devices_without_a_name_are_not_taken_for_one() {
+        let limits = Limits { class_devices: 1, ..Limits::default() };
+        assert_eq!(too_many(&[device(2, ""), device(1, "")], &limits), [(ConnectionId(1), 1)]);
     }
 
     #[test]
