@@ -165,13 +165,16 @@ impl Conversations {
         looked.await?
     }
 
-    /// Those of `others` with whom the user has no open 1:1: their presence is not his to know.
+    /// Those of `others` who are no friends of the user and have no open 1:1 with him: their presence is not his to know.
     pub async fn strangers(&self, user: UserId, others: &[UserId]) -> Result<Vec<UserId>, Fault> {
         let is_known = |state: &Look<'_>, other: UserId| {
-            other == user || state.relation(user, other).is_some_and(|row| row.peer == Peer::Known)
+            let is_friend = || state.user(user).is_some_and(|row| row.person().is_friend(other));
+            other == user || state.relation(user, other).is_some_and(|row| row.peer == Peer::Known) || is_friend()
         };
         let unknown = |state: &Look<'_>| others.iter().copied().filter(|other| !is_known(state, *other)).collect();
-        let mut unknown: Vec<UserId> = self.core.home_of(user).look(|state, _| unknown(state)).await?;
+        let home = self.core.home_of(user);
+        home.fresh().await?;
+        let mut unknown: Vec<UserId> = home.look(|state, _| unknown(state)).await?;
         // A 1:1 that has just been opened may not be known at home yet.
         let directs =
             unknown.iter().filter(|other| is_user_id(**other)).map(|other| ConversationId::direct(user, *other));

@@ -125,14 +125,13 @@ impl Relations {
         self.core.people(user, People::SetProfile { user, profile }).await
     }
 
-    /// Those of `others` who see whether a user is there: whom he lets, and he himself.
-    pub async fn admitted(&self, user: UserId, others: &[UserId]) -> Result<Vec<UserId>, Fault> {
-        let admitted = |state: &Look<'_>| -> Vec<UserId> {
+    /// Those of the pairs (user, other) in which the other one sees whether the user is there: whom he lets, and he himself.
+    pub async fn seen(&self, pairs: Vec<(UserId, UserId)>) -> Result<Vec<(UserId, UserId)>, Fault> {
+        let is_seen = |state: &Look<'_>, (user, by): (UserId, UserId)| {
             let person = state.user(user).and_then(|row| row.person.as_ref());
-            let admits = |other: &UserId| *other == user || person.is_none_or(|person| person.is_seen_by(*other));
-            others.iter().copied().filter(admits).collect()
+            by == user || person.is_none_or(|person| person.is_seen_by(by))
         };
-        Ok(self.core.home_of(user).look(|state, _| admitted(state)).await?)
+        self.core.those_at(pairs, |(user, _)| ConversationId::system(*user), is_seen).await
     }
 
     /// Whether a user has blocked somebody.

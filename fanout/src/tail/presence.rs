@@ -16,6 +16,8 @@ use super::{GatewayId, Watches};
 
 /// Those who have gone are remembered until there are so many: 24 bytes each.
 const GONE_MAX: usize = 1 << 18;
+/// Who loses his connection and has another one within this time was never gone.
+const BACK_WITHIN_MS: u64 = 2000;
 
 /// What a device is, in a word: rules for devices are by class.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -171,9 +173,11 @@ impl Presences {
         MutexGuard::map(self.0.lock(), |known| &mut known.watches)
     }
 
-    /// Whose presence may have changed here since this was asked last.
-    pub fn take_changed(&self) -> Vec<UserId> {
-        std::mem::take(&mut self.0.lock().changed).into_iter().collect()
+    /// Whose presence may have changed here since this was asked last. Who has only just gone is kept for a later time.
+    pub fn take_changed(&self, now: TimeMs) -> Vec<UserId> {
+        let Known { changed, gone, .. } = &mut *self.0.lock();
+        let may_be_back = |user: &UserId| gone.get(user).is_some_and(|at| at.0.abs_diff(now.0) < BACK_WITHIN_MS);
+        changed.extract_if(|user| !may_be_back(user)).collect()
     }
 }
 
@@ -236,8 +240,17 @@ mod tests {
     fn changes_are_told_once() {
         let presences = Presences::default();
         presences.come(ANN, device(1, 1));
-        assert_eq!(presences.take_changed(), [ANN]);
-        assert!(presences.take_changed().is_empty());
+        assert_eq!(presences.take_changed(TimeMs(1)), [ANN]);
+        assert!(presences.take_changed(TimeMs(1)).is_empty());
+    }
+
+    #[test]
+    fn that_somebody_has_gone_is_told_when_he_has_not_come_back() {
+        let presences = Presences::default();
+        presences.come(ANN, device(1, 1));
+        presences.go(ANN, GatewayId(1), ConnectionId(1), TimeMs(10));
+        assert!(presences.take_changed(TimeMs(9 + BACK_WITHIN_MS)).is_empty());
+        assert_eq!(presences.take_changed(TimeMs(10 + BACK_WITHIN_MS)), [ANN]);
     }
 
     #[test]

@@ -386,12 +386,12 @@ async fn everybody_sees_whether_he_is_there_himself() {
     let relations = &world.services.relations;
     for policy in [WhoMayWrite::Friends, WhoMayWrite::Nobody] {
         relations.set_policy(ann, policy).await.unwrap();
-        assert_eq!(relations.admitted(ann, &[ann, ben]).await.unwrap(), [ann]);
+        assert_eq!(world.see(ann, &[ann, ben]).await, [ann]);
     }
     relations.set_policy(ann, WhoMayWrite::Everyone).await.unwrap();
-    assert_eq!(relations.admitted(ann, &[ann, ben]).await.unwrap(), [ann, ben]);
+    assert_eq!(world.see(ann, &[ann, ben]).await, [ann, ben]);
     relations.set_seen_by(ann, WhoSees::Nobody).await.unwrap();
-    assert_eq!(relations.admitted(ann, &[ann, ben]).await.unwrap(), [ann]);
+    assert_eq!(world.see(ann, &[ann, ben]).await, [ann]);
     assert_eq!(relations.policy(ann).await.unwrap(), (WhoMayWrite::Everyone, WhoSees::Nobody));
 }
 

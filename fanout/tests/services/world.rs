@@ -185,6 +185,12 @@ impl World {
         self.sequencer.shard_of(log).wait_for(SOON, is_told).await.expect("he is told");
     }
 
+    /// Those of `others` who see whether a user is there.
+    pub async fn see(&self, user: UserId, others: &[UserId]) -> Vec<UserId> {
+        let seen = self.services.relations.seen(others.iter().map(|by| (user, *by)).collect()).await.unwrap();
+        seen.into_iter().map(|(_, by)| by).collect()
+    }
+
     /// Sends one message that is taken.
     pub async fn say(&self, sender: UserId, conversation: ConversationId, text: &str) -> SeqId {
         let connection = self.connection();

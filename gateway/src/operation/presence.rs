@@ -1,7 +1,7 @@
 //! Who is there, and who is writing: asked of all nodes, told by all nodes, kept by none beyond its own devices.
 //!
-//! What always holds: nobody learns of the presence of somebody he has no 1:1 with, or who does not let him; whoever watches is told within about
-//! a second, and only what has changed.
+//! What always holds: nobody learns of the presence of somebody who is no friend and has no 1:1 with him, or who does not let him; whoever watches is
+//! told within about a second, within three that somebody has gone, and only what has changed.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use fanout::tail::{Hint, Presence, Standing};
 use fanout::{Code, Fault};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use logstore::id::{ConversationId, TimeMs, UserId};
 
 use super::cluster::{ask_each, ask_others};
@@ -22,7 +22,7 @@ use crate::core::LocalCore;
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto};
 
-/// Changes of so long are told together: who loses a connection and makes another one was never gone.
+/// Changes of so long are told together.
 const TELL_EVERY: Duration = Duration::from_secs(1);
 /// Users in one question to another node.
 pub(super) const USERS_TOGETHER: usize = 10_000;
@@ -37,10 +37,10 @@ pub(super) async fn get(core: &LocalCore, caller: Caller, body: Bytes) -> Answer
 
 /// Who does not let somebody see whether he is there is not there for him.
 async fn shown_to(core: &LocalCore, by: UserId, mut presences: Vec<Presence>) -> Result<Vec<Presence>, Fault> {
-    for presence in &mut presences {
-        if core.services().relations.admitted(presence.user, &[by]).await?.is_empty() {
-            *presence = Presence { user: presence.user, standing: Standing::Offline, last_seen: TimeMs(0) };
-        }
+    let asked = presences.iter().map(|presence| (presence.user, by)).collect();
+    let seen: HashSet<_> = core.services().relations.seen(asked).await?.into_iter().collect();
+    for presence in presences.iter_mut().filter(|presence| !seen.contains(&(presence.user, by))) {
+        *presence = Presence::gone(presence.user, TimeMs(0));
     }
     Ok(presences)
 }
@@ -115,7 +115,7 @@ pub(crate) async fn tell_changes(core: Weak<LocalCore>) {
         if ticks.is_multiple_of(LOOK_EVERY) {
             tell_webhooks(&core, &core.hooks().visitors()).await;
         }
-        let changed = core.tails().presences().take_changed();
+        let changed = core.tails().presences().take_changed(core.now());
         for some in changed.chunks(USERS_TOGETHER) {
             let changed = some.iter().map(|user| proto::Presence { user: user.0, ..Default::default() }).collect();
             let news = proto::Presences { presences: changed };
@@ -193,10 +193,14 @@ async fn tell_watchers(core: &LocalCore, changed: &[UserId]) {
 
 /// Tells those who watch them here.
 pub(super) async fn tell(core: &LocalCore, presences: &[Presence]) {
+    let (mut news, mut watching) = (HashMap::new(), Vec::new());
     for presence in presences {
         let watchers = core.tails().presences().watches().tell(presence, core.now());
-        let admitted = core.services().relations.admitted(presence.user, &watchers).await.unwrap_or_default();
-        admitted.into_iter().for_each(|by| core.tails().tell(by, &Hint::Presence(*presence)));
+        watching.extend(watchers.into_iter().map(|by| (presence.user, by)));
+        news.insert(presence.user, Hint::Presence(*presence));
+    }
+    for (user, by) in core.services().relations.seen(watching).await.unwrap_or_default() {
+        core.tails().tell(by, &news[&user]);
     }
 }
 

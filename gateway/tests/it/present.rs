@@ -52,6 +52,14 @@ async fn acquaintances_see_who_is_there_and_who_writes_and_strangers_do_not() {
         code(to_ada.ask::<proto::Presences>(Operation::AskPresence, &of(eve.user)).await),
         Some(Code::NotAllowed)
     );
+    let fay = register(&node, "fay").await;
+    let mut to_fay = Raw::signed_in(&node, &fay.access_token).await;
+    for (raw, user) in [(&mut to_ada, fay.user), (&mut to_fay, ada.user)] {
+        let ask = proto::AskFriend { user, greeting: String::new() };
+        raw.ask::<proto::Contact>(Operation::AskFriend, &ask).await.unwrap();
+    }
+    let known: proto::Presences = to_fay.ask(Operation::AskPresence, &of(ada.user)).await.unwrap();
+    assert_eq!(known.presences[0].standing, 2, "friends need not have written to each other");
 
     let (mut to_ben, _) = Raw::attached(&node, &ben.access_token, None).await;
     let standing = async |raw: &mut Raw| pushed::<proto::Presences>(raw, Operation::PresenceHint).await.presences[0];

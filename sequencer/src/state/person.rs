@@ -204,7 +204,8 @@ impl Person {
         }
     }
 
-    fn is_friend(&self, peer: UserId) -> bool {
+    /// Whether somebody is a friend of this one.
+    pub fn is_friend(&self, peer: UserId) -> bool {
         self.contacts.get(&peer).is_some_and(|contact| contact.friendship == Friendship::Friends)
     }
 

@@ -134,7 +134,7 @@ impl Story {
     }
 
     async fn look_at_presence(&self, user: UserId) {
-        let admitted = self.world.services.relations.admitted(user, &self.users).await.unwrap();
+        let admitted = self.world.see(user, &self.users).await;
         let expected = self.users.iter().copied().filter(|other| !self.blocks.contains(&(user, *other)));
         assert_eq!(admitted, expected.collect::<Vec<_>>(), "who sees whether {user} is there");
     }
