@@ -220,9 +220,17 @@ impl Relations {
         self.set_contact(user, peer, ContactChange::Tag(tags.into_iter().map(str::to_owned).collect())).await
     }
 
-    /// Blocks somebody, or does so no more; in force when this returns.
+    /// Blocks somebody, or does so no more; in force when this returns. Who is blocked is not asked for friendship any more: he could accept.
     pub async fn block(&self, user: UserId, peer: UserId, block: bool) -> Result<ContactView, Fault> {
-        self.set_contact(user, peer, ContactChange::Block(block)).await
+        let contact = self.set_contact(user, peer, ContactChange::Block(block)).await?;
+        if !block || contact.friendship != Friendship::Asked {
+            return Ok(contact);
+        }
+        match self.befriend(user, peer, FriendStep::Withdraw).await {
+            // He has accepted before the block was answered.
+            Err(fault) if fault.code == Code::NoRequest => self.contact(user, peer).await,
+            withdrawn => withdrawn,
+        }
     }
 
     async fn set_contact(&self, user: UserId, peer: UserId, change: ContactChange) -> Result<ContactView, Fault> {

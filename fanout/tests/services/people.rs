@@ -55,6 +55,17 @@ async fn a_friendship_is_known_to_both_when_it_is_answered() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_was_asked_for_friendship_and_then_blocked_has_nothing_to_accept() {
+    let world = World::new().await;
+    let [ann, ben] = world.users(["ann", "ben"]).await;
+    let relations = &world.services.relations;
+    relations.befriend(ann, ben, ask()).await.unwrap();
+    let blocked = relations.block(ann, ben, true).await.unwrap();
+    assert_eq!((blocked.is_blocked, blocked.friendship), (true, Friendship::Nothing));
+    assert_eq!(relations.befriend(ben, ann, FriendStep::Accept).await.unwrap_err().code, Code::NoRequest);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_policy_holds_in_every_conversation_there_is() {
     let world = World::new().await;
     let [ann, ben, cam] = world.users(["ann", "ben", "cam"]).await;
