@@ -181,7 +181,7 @@ impl Groups {
         }
     }
 
-    /// Nobody is made a member by who may not write to him. Whether that is a block he is not told.
+    /// Nobody is made a member, or invited, by who may not write to him. Whether that is a block he is not told.
     async fn check_admitted(&self, actor: UserId, users: &[UserId]) -> Result<(), Fault> {
         let refuses = |state: &Look<'_>, user: UserId| {
             user != actor && state.user(user).is_some_and(|row| !row.person().admits(actor))

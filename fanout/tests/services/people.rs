@@ -238,13 +238,15 @@ async fn friends_are_as_many_as_the_table_says_and_come_in_pages() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_invited_to_a_group_is_told_unless_he_hears_nothing_of_who_did_it() {
+async fn who_is_invited_to_a_group_is_told_and_nobody_is_by_whom_he_has_blocked() {
     let world = World::new().await;
     let [ann, ben, cam] = world.users(["ann", "ben", "cam"]).await;
     world.services.relations.block(cam, ann, true).await.unwrap();
     let group = world.group(ann, &[]).await;
-    let invited = GroupEdited::Invited(vec![ben, cam]);
-    world.services.groups.edit(ann, group, invited, id_now()).await.unwrap();
+    let invite = async |users| world.services.groups.edit(ann, group, GroupEdited::Invited(users), id_now()).await;
+    assert_eq!(invite(vec![ben, cam]).await.unwrap_err().code, Code::NotAllowed);
+    assert!(world.services.groups.info(ann, group).await.unwrap().settings.pending.is_empty());
+    invite(vec![ben]).await.unwrap();
     world.told(ben, 1).await;
     let told = SignalBody::decode(&log_of(&world, ben).await[0].body).unwrap();
     assert_eq!((told.news, told.from, told.text.as_str()), (News::InvitedToGroup, ann, "a group"));
@@ -306,8 +308,12 @@ async fn who_may_not_write_to_somebody_makes_him_a_member_of_no_group() {
     relations.set_policy(ben, WhoMayWrite::Friends).await.unwrap();
     let by_policy = groups.add(ann, group, vec![ben], id_now()).await.unwrap_err();
     assert_eq!((by_block.code, &by_block, &created), (Code::NotAllowed, &by_policy, &by_policy));
-    // Whom he has invited he cannot let in himself; who asks wants to be let in.
-    groups.edit(ann, group, GroupEdited::Invited(vec![ben]), id_now()).await.unwrap();
+    let invite = async || groups.edit(ann, group, GroupEdited::Invited(vec![ben]), id_now()).await;
+    assert_eq!(invite().await, Err(by_policy));
+    // Whom he has invited before he cannot let in himself; who asks wants to be let in.
+    relations.set_policy(ben, WhoMayWrite::Everyone).await.unwrap();
+    invite().await.unwrap();
+    relations.set_policy(ben, WhoMayWrite::Friends).await.unwrap();
     assert_eq!(groups.approve(ann, group, vec![ben], true, id_now()).await.unwrap_err().code, Code::NotPending);
     assert!(groups.join(ben, group, id_now()).await.unwrap().1);
     groups.leave(ben, group, id_now()).await.unwrap();

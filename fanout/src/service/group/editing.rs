@@ -67,7 +67,8 @@ impl Groups {
             }
             GroupEdited::Invited(users) => {
                 self.core.count_signal(actor)?;
-                self.check_users(users).await
+                self.check_users(users).await?;
+                self.check_admitted(actor, users).await
             }
             _ => self.check_count(what.users().len()),
         }
