@@ -171,7 +171,7 @@ impl Core {
         if !is_user_id(user) {
             return Ok(false);
         }
-        Ok(self.home_of(user).look(|state, _| exists(state, user)).await?)
+        Ok(self.found(self.home_of(user), |state| exists(state, user).then_some(())).await?.is_some())
     }
 
     /// Those of `users` of whom their homes say so now, each home asked once. What is no user's number is asked about nowhere.

@@ -15,7 +15,9 @@ impl Conversations {
 
     /// Nothing up to a record is shown to the user any more.
     pub async fn clear(&self, user: UserId, conversation: ConversationId, upto: SeqId) -> Result<(), Fault> {
-        let last = self.core.shard_of(conversation).history(conversation, upto, upto, 1, usize::MAX).await?;
+        let shard = self.core.shard_of(conversation);
+        shard.fresh().await?;
+        let last = shard.history(conversation, upto, upto, 1, usize::MAX).await?;
         // Of a record that was trimmed the floor's ordinal counts, which is not below its own.
         let ordinal = last.first().map_or(Ordinal(0), |record| record.head.ordinal);
         self.keep(user, conversation, PersonalChange::Clear { upto, ordinal }).await

@@ -53,8 +53,9 @@ impl Groups {
     /// What a group says. Who is no member is told of one that he could ask to join, or is invited to.
     pub async fn info(&self, reader: UserId, group: ConversationId) -> Result<GroupInfo, Fault> {
         check_group(group)?;
-        let info = self.core.shard_of(group).look(|state, _| info(state, reader, group)).await?;
-        info.ok_or_else(no_such_conversation)
+        let shard = self.core.shard_of(group);
+        shard.fresh().await?;
+        shard.look(|state, _| info(state, reader, group)).await?.ok_or_else(no_such_conversation)
     }
 
     async fn check_edit(&self, actor: UserId, what: &GroupEdited) -> Result<(), Fault> {

@@ -9,7 +9,7 @@ use sequencer::{GroupEdit, GroupEdited};
 
 use super::editing::info;
 use super::{Groups, active_after, check_group, check_request};
-use crate::service::{no_such_conversation, not_member};
+use crate::service::{exists, no_such_conversation, not_member};
 use crate::{Code, Fault};
 
 /// So many admins are told of a request to join; the others find it in the group's log.
@@ -92,7 +92,12 @@ impl Groups {
         }
         check_group(group)?;
         self.check_count(users.len())?;
-        self.core.shard_of(group).look(|state, _| check_asked(state, actor, group, &users)).await??;
+        let shard = self.core.shard_of(group);
+        shard.fresh().await?;
+        shard.look(|state, _| check_asked(state, actor, group, &users)).await??;
+        if let Some(user) = self.core.those(&users, |state, user| !exists(state, user)).await?.first() {
+            return Err(Fault::new(Code::NotPending, format!("user {user} has asked, and is there no more")));
+        }
         self.let_in(actor, group, users, request).await
     }
 }
