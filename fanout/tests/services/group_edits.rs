@@ -77,6 +77,33 @@ async fn waiting(groups: &Groups, user: UserId) -> (u32, u32) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_invitation_is_counted_behind_pages_of_what_the_user_has_done_since() {
+    let world = World::with_limits(Limits { history_records: 2, ..Limits::default() }).await;
+    let [ann, ben] = world.users(["ann", "ben"]).await;
+    let (groups, group) = (&world.services.groups, world.group(ann, &[]).await);
+    edit(groups, ann, group, GroupEdited::Invited(vec![ben])).await.unwrap();
+    world.told(ben, 1).await;
+    for n in 0..5 {
+        world.services.relations.set_remark(ben, ann, n.to_string()).await.unwrap();
+    }
+    world.told(ben, 6).await;
+    assert_eq!(waiting(groups, ben).await, (1, 0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_has_asked_and_deleted_his_account_is_not_let_in() {
+    let world = World::new().await;
+    let [ann, ben] = world.users(["ann", "ben"]).await;
+    let (groups, group) = (&world.services.groups, world.group(ann, &[]).await);
+    edit(groups, ann, group, joining(Joining::Requested)).await.unwrap();
+    groups.join(ben, group, id_now()).await.unwrap();
+    world.services.delete_account(ben, false).await.unwrap();
+    assert_eq!(code(groups.approve(ann, group, vec![ben], true, id_now()).await), Code::NotPending);
+    groups.approve(ann, group, vec![ben], false, id_now()).await.unwrap();
+    assert_eq!(waiting(groups, ann).await, (0, 0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_invitation_waits_until_it_is_answered_whatever_was_read() {
     let world = World::new().await;
     let [ann, ben] = world.users(["ann", "ben"]).await;
@@ -286,8 +313,17 @@ async fn a_group_of_ten_thousand_is_filled_listed_and_dissolved_in_no_time() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_end_that_was_interrupted_is_gone_on_with_by_who_looks_after_the_shard() {
-    let world = World::new().await;
-    let users = crowd(&world, 2500).await;
+    is_dissolved_across_a_restart(2500).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn so_is_that_of_a_hundred_thousand() {
+    is_dissolved_across_a_restart(100_000).await;
+}
+
+async fn is_dissolved_across_a_restart(members: usize) {
+    let world = World::with_limits(Limits { group_members: members as u64, ..Limits::default() }).await;
+    let users = crowd(&world, members).await;
     let (owner, group) = (users[0], group_of(&world, &users).await);
     // What is left of `dissolve` when its node stops after the first thousand.
     edit(&world.services.groups, owner, group, GroupEdited::Dissolved).await.unwrap();

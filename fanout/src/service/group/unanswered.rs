@@ -13,6 +13,10 @@ use crate::service::HistoryQuery;
 use crate::service::message::as_sent;
 use crate::{Code, Fault};
 
+/// Pages of history that are looked through, of 500 records unless the table says otherwise. What a user changes of his own contacts is among
+/// them: these hold a change of each of 5,000 friends twice.
+const PAGES_MAX: usize = 20;
+
 /// How much waits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Unanswered {
@@ -26,7 +30,7 @@ pub struct Unanswered {
 type Joiner = (ConversationId, UserId);
 
 impl Groups {
-    /// How much waits of what a user was told by his newest signals, as many as a page of history has at most.
+    /// How much waits of what a user was told by his newest signals.
     pub async fn unanswered(&self, user: UserId) -> Result<Unanswered, Fault> {
         let told = self.told(user).await?;
         let waiting = self.core.those_at(told, |(group, _)| *group, |state, joiner| waits(state, user, joiner)).await?;
@@ -37,11 +41,18 @@ impl Groups {
     /// Of whom a user was told, each once.
     async fn told(&self, user: UserId) -> Result<BTreeSet<Joiner>, Fault> {
         let (conversation, limit) = (ConversationId::system(user), usize::MAX);
-        let query = HistoryQuery { conversation, from: SeqId(0), to: SeqId(0), limit, newest_first: true };
-        match as_sent(&self.core, user, query).await {
-            Err(fault) if fault.code == Code::NoSuchConversation => Ok(BTreeSet::new()),
-            page => Ok(page?.records.iter().filter_map(|record| joiner(user, record)).collect()),
+        let (mut told, mut from) = (BTreeSet::new(), SeqId(0));
+        for _ in 0..PAGES_MAX {
+            let query = HistoryQuery { conversation, from, to: SeqId(0), limit, newest_first: true };
+            let page = match as_sent(&self.core, user, query).await {
+                Err(fault) if fault.code == Code::NoSuchConversation => break,
+                page => page?,
+            };
+            told.extend(page.records.iter().filter_map(|record| joiner(user, record)));
+            let Some(next) = page.next_from else { break };
+            from = next;
         }
+        Ok(told)
     }
 }
 
