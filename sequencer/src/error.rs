@@ -71,6 +71,14 @@ pub enum Error {
         /// Why.
         what: String,
     },
+    /// Another process is this node: its directory is a copy of this one, or this one of that.
+    #[error("node {node} runs already at {address}: a copy of its data directory is no other node")]
+    Twin {
+        /// Both.
+        node: NodeId,
+        /// Where the others reach it.
+        address: String,
+    },
     /// What was to be said of the cluster is too long, or too much is said already.
     #[error("{name:?} is not kept for the cluster: there is a limit to names, what is said, and their number")]
     NotTold {

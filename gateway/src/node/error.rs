@@ -92,6 +92,9 @@ pub(super) fn from_sequencer(error: sequencer::Error, data_dir: &Path) -> StartE
         sequencer::Error::NotOneOfThem { .. } => {
             StartError::new(error.to_string(), "nothing was changed: look at the addresses and certificates of both")
         }
+        sequencer::Error::Twin { .. } => {
+            StartError::new(error.to_string(), "nothing was changed: stop that one first if this one is to replace it")
+        }
         other => {
             StartError::new(other.to_string(), "start again; if it stays, the log above says what a shard waits for")
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::{BoxFuture, ready};
+use futures::future::{BoxFuture, join, join_all, ready};
 use futures::{FutureExt, Stream, StreamExt, stream};
 use logstore::id::{NodeId, TimeMs};
 use openraft::raft::{StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse};
@@ -37,6 +37,7 @@ const CALL_LIMIT: Duration = Duration::from_secs(5);
 
 /// The ways to all other nodes.
 pub(crate) struct Tonic {
+    us: Arc<Us>,
     ways: BTreeMap<NodeId, Way>,
 }
 
@@ -67,13 +68,13 @@ impl Tonic {
             let (proposals, beats) = (Proposals::over(bulk.clone()), Beats::over(urgent.clone()));
             Ok((other.node, Way { bulk, urgent, segments, proposals, beats }))
         });
-        Ok(Tonic { ways: ways.collect::<Result<_, Error>>()? })
+        Ok(Tonic { us: us.clone(), ways: ways.collect::<Result<_, Error>>()? })
     }
 
     /// Asks every other node whether it takes this one for what it says that it is. One that is not there may say so later.
     pub(crate) async fn greet(&self) -> crate::Result<()> {
-        let answers =
-            futures::future::join_all(self.ways.values().map(|way| way.urgent.call(HELLO, Bytes::new()))).await;
+        let greetings = join_all(self.ways.values().map(|way| way.urgent.call(HELLO, Bytes::new())));
+        let (answers, is_the_only_one) = join(greetings, self.check_no_twin()).await;
         for ((node, way), answer) in self.ways.iter().zip(answers) {
             let Err(status) = answer else { continue };
             let refused = match is_refusal(&status) {
@@ -85,7 +86,17 @@ impl Tonic {
             }
             tracing::info!(node = node.0, %status, "a node is not there yet");
         }
-        Ok(())
+        is_the_only_one
+    }
+
+    /// A copy of a node's directory passes for that node everywhere, and would vote beside it. But where the others look for this node, the
+    /// original answers. Not every network lets a node reach its own address: no answer says nothing.
+    async fn check_no_twin(&self) -> crate::Result<()> {
+        let Some(own) = self.us.nodes().iter().find(|one| one.node == self.us.node()) else { return Ok(()) };
+        match Line::to(&self.us, own.node, &own.address)?.call(HELLO, Bytes::new()).await {
+            Ok(life) if life != self.us.life() => Err(Error::Twin { node: own.node, address: own.address.clone() }),
+            _ => Ok(()),
+        }
     }
 
     /// A question of the parts above.

@@ -3,6 +3,7 @@
 //! What always holds: a call is taken only if it comes from a node of this cluster, is for this node, and is of a version that this one
 //! speaks; with certificates, that of the node which it says it is; what is refused is told why.
 
+use bytes::Bytes;
 use logstore::id::{HistoryId, NodeId};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Status};
@@ -46,11 +47,18 @@ pub struct Peering {
 #[derive(Clone, Debug)]
 pub(crate) struct Us {
     peering: Peering,
+    /// Drawn at every start: a copy of a data directory has everything else.
+    life: u128,
 }
 
 impl Us {
     pub(crate) fn new(peering: Peering) -> Us {
-        Us { peering }
+        Us { peering, life: rand::random() }
+    }
+
+    /// What this process answers a greeting with, and no other.
+    pub(super) fn life(&self) -> Bytes {
+        Bytes::copy_from_slice(&self.life.to_le_bytes())
     }
 
     pub(crate) fn peering(&self) -> &Peering {
@@ -182,7 +190,7 @@ mod tests {
 
     #[test]
     fn whoever_is_not_one_of_us_is_told_why_not() {
-        let other = Us { peering: Peering { cluster: HistoryId(8), ..us(1).peering } };
+        let other = Us::new(Peering { cluster: HistoryId(8), ..us(1).peering });
         let mut twin = us(1);
         twin.peering.nodes[0].key = 99;
         let mut stranger = us(1);

@@ -268,9 +268,9 @@ impl Called {
         Ok(answers.boxed())
     }
 
-    /// Whoever gets here is one of us.
+    /// Whoever gets here is one of us, or takes itself for this very node.
     async fn greeted(self, _: Bytes) -> Result<Bytes, Status> {
-        Ok(Bytes::new())
+        Ok(self.us.life())
     }
 
     async fn time(self, _: Bytes) -> Result<Bytes, Status> {

@@ -266,6 +266,7 @@ async fn who_is_not_one_of_them_is_told_why_not_and_changes_nothing() {
     let cases = [
         (Peering { cluster: HistoryId(99), node: NodeId(3), ..first.clone() }, "is a node of cluster"),
         (twin(3, 77), "has another data directory"),
+        (Peering { node: NodeId(3), ..first.clone() }, "node 3 runs already at"),
         (stranger, "node 4 is not one of this cluster's"),
     ];
     for (peering, expected) in cases {
