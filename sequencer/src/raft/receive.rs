@@ -19,31 +19,29 @@ use openraft::raft::{
 use crate::raft::catch_up::{Sent, Wants};
 use crate::raft::group::{Group, LEASE};
 use crate::raft::network::Appends;
-use crate::raft::types::TypeConfig;
+use crate::raft::types::{RaftLogId, TypeConfig};
 use crate::runtime::Instant;
 
 impl Group {
-    /// Takes what a leader appends. The answers come in the order of the requests, when they are durable here. An append in this node's own
-    /// name ends them: nobody else leads in it, and Raft would believe that this node does.
+    /// Takes what a leader appends. The answers come in the order of the requests, when they are durable here. An append that no leader can
+    /// have sent ends them.
     pub(crate) fn receive_appends(
         &self,
         requests: Appends,
     ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>> {
-        let (group, node) = (self.clone(), self.node().0);
-        let of_others = requests.take_while(move |request| ready(request.vote.leader_id.voted_for != node));
-        let heard = of_others.inspect(move |request| group.hear(&request.vote));
+        let group = self.clone();
+        let heard = requests.take_while(move |request| ready(group.hears(request)));
         self.raft().stream_append(heard).boxed()
     }
 
-    /// Takes a leader's beat; none in this node's own name. A stream for it would be a task more for each shard and beat.
+    /// Takes a leader's beat. A stream for it would be a task more for each shard and beat.
     pub(crate) async fn receive_beat(
         &self,
         beat: AppendEntriesRequest<TypeConfig>,
     ) -> Option<StreamAppendResult<TypeConfig>> {
-        if beat.vote.leader_id.voted_for == self.node().0 {
+        if !self.hears(&beat) {
             return None;
         }
-        self.hear(&beat.vote);
         // Without entries it ends where it begins.
         let at = beat.prev_log_id;
         let answer = self.raft().append_entries(beat).await.ok()?;
@@ -104,12 +102,35 @@ impl Group {
         self.server().borrow_watched().vote
     }
 
+    /// Hears an append, unless no leader can have sent it, for Raft believes them all: none does in this node's name, and whoever leads now has
+    /// what is committed.
+    fn hears(&self, append: &AppendEntriesRequest<TypeConfig>) -> bool {
+        let (vote, committed) = {
+            let metrics = self.raft().metrics();
+            let metrics = metrics.borrow_watched();
+            (metrics.vote, metrics.local_committed)
+        };
+        let mut named = append.prev_log_id.iter().chain(append.entries.iter().map(|entry| &entry.log_id));
+        let has_committed = committed.is_none_or(|committed| named.all(|id| are_of_one_log(id, &committed)));
+        let may_be = append.vote.leader_id.voted_for != self.node().0 && (has_committed || append.vote < vote);
+        if may_be {
+            self.hear(&append.vote);
+        }
+        may_be
+    }
+
     /// A word of whoever has a vote; of an old leader it counts for nothing.
     fn hear(&self, vote: &VoteOf<TypeConfig>) {
         if *vote >= self.vote() {
             self.heard_now();
         }
     }
+}
+
+/// Whether a log can have both entries: a place has one, and terms never fall.
+fn are_of_one_log(one: &RaftLogId, other: &RaftLogId) -> bool {
+    let terms = (*one.leader_id).cmp(&*other.leader_id);
+    terms.is_eq() || terms == one.index.cmp(&other.index)
 }
 
 /// From when on a replica votes that was started now.

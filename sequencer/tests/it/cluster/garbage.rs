@@ -151,7 +151,11 @@ async fn appends_that_no_leader_can_have_sent_are_not_taken() {
     let (term, last) = (status.term, id(status.term, 0));
     let by = By { term, node: cluster.nodes[leader].peering.node, leads: true };
     let itself = By { term: term + 1, node: cluster.nodes[hit].peering.node, leads: true };
+    let (next, committed) = (By { term: term + 1, ..by }, cluster.nodes[hit].shard(group).applied());
+    let instead = |index| LogId { index, ..id(term + 1, 0) };
     let wrong = [
+        ("another entry where one is committed", append(shard, next, instead(committed), &[])),
+        ("a later term before that", append(shard, next, instead(LogIndex(committed.0 - 1)), &[])),
         ("a gap", append(shard, by, last, &[id(term, 2)])),
         ("backwards", append(shard, by, last, &[id(term, 2), id(term, 1)])),
         ("an entry twice", append(shard, by, last, &[id(term, 1), id(term, 1)])),
