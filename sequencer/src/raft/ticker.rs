@@ -2,11 +2,12 @@
 //! node leads and elects for those that nobody does.
 //!
 //! What always holds: it never waits for a group (a full channel costs that group one beat, not the others);
-//! it only ever calls `elect(true)`, which asks before it unseats; its lag is a metric, because a ticker that stalls
-//! longer than the lease stops every idle group of the node.
+//! it only ever calls `elect(true)`, which asks before it unseats; it is watched, because a ticker that stalls longer than the
+//! lease stops every idle group of the node: that is told, and if it has died the process ends, so that others lead.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -22,6 +23,8 @@ use crate::runtime::{self, Instant};
 
 /// How often leaders beat: three times in a lease, and half of what beats of 100 ms cost (docs/decisions/0008).
 const BEAT: Duration = Duration::from_millis(200);
+/// How often the watchdog looks: a ticker that has not beaten between two looks has let leases pass.
+const WATCH_EVERY: Duration = Duration::from_secs(1);
 /// How often a group that could lead at once is asked to, while there is one.
 const START_STEP: Duration = Duration::from_millis(5);
 /// From one try to the next: two rounds of messages and two synced votes fit in.
@@ -57,6 +60,8 @@ struct Shared {
     /// Wakes the simulated task.
     changed_simulated: Notify,
     stop: AtomicBool,
+    /// Beats of the thread so far.
+    beats: AtomicU64,
 }
 
 struct Watched {
@@ -102,6 +107,7 @@ impl Ticker {
             changed: Condvar::new(),
             changed_simulated: Notify::new(),
             stop: AtomicBool::new(false),
+            beats: AtomicU64::new(0),
         });
         let ticking = shared.clone();
         if runtime::is_simulated() {
@@ -109,7 +115,8 @@ impl Ticker {
             return Ok(Ticker { shared, thread: None });
         }
         let thread = std::thread::Builder::new().name("skein-ticker".to_string());
-        let thread = thread.spawn(move || ticking.run())?;
+        let thread = thread.spawn(move || ticking.run_or_abort())?;
+        runtime::spawn(watchdog(Arc::downgrade(&shared), metrics::counter!("skein_ticker_stalls_total")));
         Ok(Ticker { shared, thread: Some(thread) })
     }
 
@@ -145,6 +152,13 @@ impl Shared {
         self.changed_simulated.notify_one();
     }
 
+    fn run_or_abort(&self) {
+        if catch_unwind(AssertUnwindSafe(|| self.run())).is_err() {
+            tracing::error!("the ticker has panicked: this node would never beat or elect again, and ends");
+            std::process::abort();
+        }
+    }
+
     fn run(&self) {
         let lag = metrics::histogram!("skein_ticker_lag_seconds");
         let mut due = Instant::now_here();
@@ -153,6 +167,7 @@ impl Shared {
             let now = Instant::now_here();
             lag.record((now - due).as_secs_f64());
             let pause = beat(&mut groups, now, &self.clock);
+            self.beats.fetch_add(1, Ordering::Relaxed);
             due = now + pause;
             self.changed.wait_for(&mut groups, due - Instant::now_here());
             // A new group is looked at once: then the beat is early, not late.
@@ -165,6 +180,20 @@ impl Shared {
             let pause = beat(&mut self.groups.lock(), Instant::now_here(), &self.clock);
             let _ = runtime::within(pause, self.changed_simulated.notified()).await;
         }
+    }
+}
+
+/// Tells of a ticker that stalls, which cannot do so itself, as long as there is one.
+async fn watchdog(ticker: Weak<Shared>, stalls: metrics::Counter) {
+    let mut before = None;
+    while let Some(beats) = ticker.upgrade().map(|ticker| ticker.beats.load(Ordering::Relaxed)) {
+        if before.replace(beats) == Some(beats) {
+            stalls.increment(1);
+            tracing::error!(
+                "the ticker has not beaten for {WATCH_EVERY:?}: idle shards that this node leads lose their leases"
+            );
+        }
+        runtime::sleep(WATCH_EVERY).await;
     }
 }
 
@@ -333,5 +362,23 @@ mod tests {
             assert!(patience.iter().all(|ms| ms - least == 0 || ms - least > 50), "{patience:?}");
         }
         assert!(first.iter().all(|count| *count >= 10), "{first:?}");
+    }
+
+    #[test]
+    fn the_watchdog_tells_of_a_ticker_while_it_does_not_beat_and_ends_with_it() {
+        runtime::Simulation::new(1).run(async {
+            let ticker = Ticker::start(ClockAmong::new(Arc::new(crate::SystemClock))).unwrap();
+            let stalls = Arc::new(AtomicU64::new(0));
+            let counter = metrics::Counter::from_arc(stalls.clone());
+            let watching = runtime::spawn(watchdog(Arc::downgrade(&ticker.shared), counter));
+            runtime::sleep(WATCH_EVERY / 2).await;
+            for (beats, told) in [(1, 0), (0, 1), (1, 1)] {
+                ticker.shared.beats.fetch_add(beats, Ordering::Relaxed);
+                runtime::sleep(WATCH_EVERY).await;
+                assert_eq!(stalls.load(Ordering::Relaxed), told);
+            }
+            drop(ticker);
+            watching.done().await.unwrap();
+        });
     }
 }
