@@ -27,6 +27,7 @@ mod tally;
 
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -161,12 +162,16 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
     eprintln!("torture: seed {seed}, {} nodes, {} gateways, {} faults", args.nodes, args.gateways, plan.len());
     plan.iter().for_each(|injection| eprintln!("torture: {injection}"));
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let (history, syncs) = runtime.block_on(run::run(&args, globals, seed, plan))?;
+    let recorder = Arc::new(recorder::Recorder::new(cluster::SHARDS));
+    let ran = runtime.block_on(run::run(&args, globals, seed, plan, &recorder));
     // Whatever still waits for a node that is no more.
     runtime.shutdown_timeout(Duration::from_secs(1));
+    // Also of a run that did not get to its end: that one is wanted most.
+    let history = recorder.take();
     if let Some(path) = &args.history {
         write(path, &history)?;
     }
+    let syncs = ran?;
     let figures = Figures::of(&args, seed, &history, check::check(&history), syncs);
     figures.print(globals.output)?;
     figures.verdict()

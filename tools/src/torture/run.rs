@@ -16,9 +16,8 @@ use tokio::time::{sleep, timeout};
 
 use super::Args;
 use super::act::MESSAGES_A_CHOICE;
-use super::cluster::{Cluster, SHARDS, Wanted};
+use super::cluster::{Cluster, Wanted};
 use super::device::{Device, Phase};
-use super::history::History;
 use super::inject::inject;
 use super::plan::{CALM, Injection};
 use super::read_back::read_back;
@@ -33,21 +32,33 @@ const SETTLE_MAX: Duration = Duration::from_secs(60);
 /// Longest time in which everybody is given what was read back. Who lacks something then is found by the checker.
 const FINISH_MAX: Duration = Duration::from_secs(20);
 
-/// What everybody was told, and how long syncs took meanwhile.
-pub type Ran = (History, Vec<SyncsUpto>);
+/// How long syncs took.
+pub type Syncs = Vec<SyncsUpto>;
 
-/// Runs all of it; Ctrl-C and SIGTERM end it, and its nodes with it.
-pub async fn run(args: &Args, globals: &Globals, seed: u64, plan: Vec<Injection>) -> Result<Ran, Failure> {
+/// Runs all of it; Ctrl-C and SIGTERM end it, and its nodes with it. However it ends, the recorder has what everybody was told until then.
+pub async fn run(
+    args: &Args,
+    globals: &Globals,
+    seed: u64,
+    plan: Vec<Injection>,
+    recorder: &Arc<Recorder>,
+) -> Result<Syncs, Failure> {
     // Before anything is made that would be left behind.
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     tokio::select! {
-        outcome = torture(args, globals, seed, plan) => outcome,
+        outcome = torture(args, globals, seed, plan, recorder) => outcome,
         _ = interrupt.recv() => Err(Failure::Interrupted),
         _ = terminate.recv() => Err(Failure::Interrupted),
     }
 }
 
-async fn torture(args: &Args, globals: &Globals, seed: u64, plan: Vec<Injection>) -> Result<Ran, Failure> {
+async fn torture(
+    args: &Args,
+    globals: &Globals,
+    seed: u64,
+    plan: Vec<Injection>,
+    recorder: &Arc<Recorder>,
+) -> Result<Syncs, Failure> {
     let wanted = Wanted {
         nodes: args.nodes,
         gateways: args.gateways,
@@ -57,7 +68,7 @@ async fn torture(args: &Args, globals: &Globals, seed: u64, plan: Vec<Injection>
     };
     let cluster = tokio::task::spawn_blocking(move || Cluster::start(&wanted)).await??;
     let cluster = Arc::new(Mutex::new(cluster));
-    let outcome = record(args, globals, seed, plan, &cluster).await;
+    let outcome = record(args, globals, seed, plan, &cluster, recorder).await;
     cluster.lock().end();
     outcome
 }
@@ -68,16 +79,16 @@ async fn record(
     seed: u64,
     plan: Vec<Injection>,
     cluster: &Arc<Mutex<Cluster>>,
-) -> Result<Ran, Failure> {
-    let recorder = Arc::new(Recorder::new(SHARDS));
-    let stage = stage(args, globals, seed, cluster, &recorder).await?;
+    recorder: &Arc<Recorder>,
+) -> Result<Syncs, Failure> {
+    let stage = stage(args, globals, seed, cluster, recorder).await?;
     let (phase, phases) = watch::channel(Phase::Load);
     let (settled, mut settling) = mpsc::channel(stage.people.len());
     let entries = cluster.lock().entries();
-    let mut devices = begin(args, seed, (&stage, &entries), &recorder, &phases, &settled);
+    let mut devices = begin(args, seed, (&stage, &entries), recorder, &phases, &settled);
     let end = args.duration.saturating_sub(CALM);
     let mut faults = tokio::spawn(inject(plan, end, cluster.clone(), recorder.clone()));
-    load(args.duration, &mut devices, &recorder).await?;
+    load(args.duration, &mut devices, recorder).await?;
     let made = timeout(SETTLE_MAX, &mut faults).await.context("a fault was not healed")?;
     recorder.end_load();
     made.context("making faults")??;
@@ -89,13 +100,13 @@ async fn record(
     };
     phase.send_replace(Phase::Settle);
     settle(&mut settling, &mut devices).await?;
-    let heads = read_back(&stage, &recorder).await?;
+    let heads = read_back(&stage, recorder).await?;
     phase.send_replace(Phase::Finish(Arc::new(heads)));
     finish(&mut devices).await?;
     cluster.lock().all_run()?;
     let events = recorder.events().context("there is no room for more events: a shorter run, or a lower --rate")?;
     eprintln!("torture: {events} events");
-    Ok((recorder.take(), syncs))
+    Ok(syncs)
 }
 
 async fn stage(
