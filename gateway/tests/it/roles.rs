@@ -28,7 +28,17 @@ pub fn any() -> SocketAddr {
 
 /// A node that takes gateways at `listen`.
 pub async fn node(dir: &Path, listen: SocketAddr) -> Node {
-    let mut config = Config { data_dir: dir.join("data"), listen: any(), http: any(), shards: 2, ..Config::dev() };
+    node_as(Config::dev().roles, dir, listen).await
+}
+
+/// One that takes nobody else.
+async fn core_alone(dir: &Path, listen: SocketAddr) -> Node {
+    node_as(vec![RoleName::Core], dir, listen).await
+}
+
+async fn node_as(roles: Vec<RoleName>, dir: &Path, listen: SocketAddr) -> Node {
+    let mut config =
+        Config { data_dir: dir.join("data"), listen: any(), http: any(), shards: 2, roles, ..Config::dev() };
     config.journal.file_bytes = Size(4 << 20);
     config.core.listen = Some(listen);
     // One test has a gateway that does not leave when it is told to.
@@ -70,7 +80,7 @@ async fn heard(pushes: &mut Pushes, conversation: ConversationId, count: usize) 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_stay_connected_and_miss_nothing_while_the_only_core_is_started_anew() {
     let dir = tempfile::tempdir().unwrap();
-    let core = node(dir.path(), any()).await;
+    let core = core_alone(dir.path(), any()).await;
     let listen = core.gateways_addr().unwrap();
     let gateway = gateway_of(vec![listen]).await;
     let (ann, _, to_ann) = sign_in(gateway.client_addr(), "alice").await;
@@ -81,7 +91,7 @@ async fn clients_stay_connected_and_miss_nothing_while_the_only_core_is_started_
 
     core.drain().await;
     let answered = async { (send(&ann, direct, "two", &to_ann).await, send(&ann, direct, "three", &to_ann).await) };
-    let (core, answered) = tokio::join!(node(dir.path(), listen), answered);
+    let (core, answered) = tokio::join!(core_alone(dir.path(), listen), answered);
     assert_eq!(answered, (SeqId(2), SeqId(3)), "nobody hears of it");
     assert_eq!(heard(&mut to_ben, direct, 2).await, [(2, "two".into()), (3, "three".into())]);
     let query = HistoryQuery { conversation: direct, from: SeqId(1), to: SeqId(0), limit: 9, newest_first: false };
