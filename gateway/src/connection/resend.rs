@@ -27,7 +27,8 @@ use super::pipeline::{Pipeline, predecessor_failed};
 
 /// How long a conversation's messages are sent again before their client is told: longer than a shard is without a leader.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Between two attempts, whatever the one that failed proposes.
+/// Between two attempts, whatever the one that failed proposes. Within these it is no longer than they have been failing, so it doubles: a lead
+/// that is handed over is back in milliseconds, one that was lost in a second.
 const AGAIN_AFTER_MIN: Duration = Duration::from_millis(20);
 const AGAIN_AFTER_MAX: Duration = Duration::from_millis(200);
 /// Messages and bytes of one attempt: as of a client's frame.
@@ -281,9 +282,9 @@ impl<T: Request> Resends<T> {
             }
             Some(None) => Some(Duration::ZERO),
             Some(Some(fault)) => {
-                let is_in_time = now.saturating_duration_since(lane.since) < PATIENCE;
-                let goes_again = is_left_open(fault) && is_in_time && !self.pipeline.has_ended(conversation);
-                goes_again.then(|| fault.retry_after.clamp(AGAIN_AFTER_MIN, AGAIN_AFTER_MAX))
+                let failing = now.saturating_duration_since(lane.since);
+                let goes_again = is_left_open(fault) && failing < PATIENCE && !self.pipeline.has_ended(conversation);
+                goes_again.then(|| fault.retry_after.min(failing).clamp(AGAIN_AFTER_MIN, AGAIN_AFTER_MAX))
             }
         };
         match after {

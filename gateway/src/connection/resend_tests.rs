@@ -297,6 +297,19 @@ fn who_has_failed_for_too_long_is_told_and_what_follows_waits_for_the_client_to_
 }
 
 #[test]
+fn the_first_attempt_after_a_failure_comes_soon_and_later_ones_as_is_proposed() {
+    let mut world = World::default();
+    world.send(&[1]);
+    let begun = world.now();
+    for (failing_ms, waits_ms) in [(0, 20), (30, 30), (1000, 50)] {
+        let (batch, now) = (world.leaving.pop_front().unwrap(), begun + Duration::from_millis(failing_ms));
+        let (due, after) = world.resends.answered(batch.number, vec![later(Code::Draining)], now).due[0];
+        assert_eq!(after, Duration::from_millis(waits_ms));
+        world.leaving.extend(world.resends.again(due));
+    }
+}
+
+#[test]
 fn a_client_that_begins_anew_takes_back_what_was_left_open() {
     let mut world = World::default();
     world.send(&[1]);
