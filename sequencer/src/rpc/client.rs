@@ -16,6 +16,7 @@ use tonic::{Code, Request, Status, Streaming};
 
 use super::appends::Window;
 use super::beats::Beats;
+use super::gathering::Dialer;
 use super::proposals::Proposals;
 use super::raw::Raw;
 use super::segments::Segments;
@@ -210,13 +211,13 @@ impl Line {
         let endpoint = endpoint
             .map_err(refused)?
             .connect_timeout(CONNECT_LIMIT)
-            .tcp_nodelay(true)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .http2_keep_alive_interval(KEEP_ALIVE)
             .keep_alive_timeout(KEEP_ALIVE_LIMIT)
             .keep_alive_while_idle(true);
-        Ok(Line { us: us.clone(), to, address: address.to_string(), channel: endpoint.connect_lazy() })
+        let channel = endpoint.connect_with_connector_lazy(Dialer(address.to_string()));
+        Ok(Line { us: us.clone(), to, address: address.to_string(), channel })
     }
 
     /// Why there will never be a connection, if that is known.

@@ -15,6 +15,7 @@
 mod appends;
 mod beats;
 mod client;
+mod gathering;
 mod identity;
 mod knock;
 mod places;

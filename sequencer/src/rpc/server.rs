@@ -22,6 +22,7 @@ use tonic::server::{Grpc, NamedService, StreamingService, UnaryService};
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::gathering::Gathering;
 use super::identity::check_version;
 use super::proposals::IN_FLIGHT_MAX;
 use super::raw::Raw;
@@ -123,10 +124,8 @@ async fn stopped(mut stopping: watch::Receiver<bool>) {
     let _ = stopping.wait_for(|stop| *stop).await;
 }
 
-async fn accept(listener: &TcpListener) -> std::io::Result<tokio::net::TcpStream> {
-    let (socket, _) = listener.accept().await?;
-    socket.set_nodelay(true)?;
-    Ok(socket)
+async fn accept(listener: &TcpListener) -> std::io::Result<Gathering> {
+    Gathering::over(listener.accept().await?.0)
 }
 
 /// The service.
