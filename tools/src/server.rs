@@ -5,6 +5,7 @@ use std::io::IsTerminal;
 use clap::Args as ClapArgs;
 use gateway::config::{Config, LogFormat, RoleName};
 use gateway::node::{DEMO_ACCOUNTS, DEMO_GROUP, GatewayNode, Node, StartError};
+use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::config::SourceArgs;
@@ -60,7 +61,11 @@ pub fn run(mut args: Args) -> Outcome {
     #[cfg(feature = "plants")]
     args.plant.into_iter().for_each(logstore::plants::plant);
     start_logging(&config)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    // A gateway alone has no large tables that would gain by them.
+    if !(config.process.huge_pages && config.has_role(RoleName::Core)) {
+        do_without_huge_pages();
+    }
+    let runtime = runtime(config.process.workers)?;
     runtime.block_on(async {
         match config.has_role(RoleName::Core) {
             true => serve(config, args.read_around_damage).await,
@@ -70,6 +75,23 @@ pub fn run(mut args: Args) -> Outcome {
     // Whatever still runs belongs to connections that did not go in time.
     runtime.shutdown_timeout(std::time::Duration::from_secs(1));
     Ok(())
+}
+
+/// The first touch of each stops a worker for up to 5 ms.
+fn do_without_huge_pages() {
+    #[cfg(target_os = "linux")]
+    if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
+        tracing::warn!(%error, "huge pages stay on: messages may be delayed while this process grows");
+    }
+}
+
+/// One with so many workers; 0: one for each core. A single one takes its tasks strictly in turn, so that more of them go together.
+fn runtime(workers: u16) -> std::io::Result<Runtime> {
+    match workers {
+        0 => Builder::new_multi_thread().enable_all().build(),
+        1 => Builder::new_current_thread().enable_all().build(),
+        _ => Builder::new_multi_thread().worker_threads(workers.into()).enable_all().build(),
+    }
 }
 
 async fn serve(config: Config, around_damage: bool) -> Result<(), Failure> {
@@ -91,11 +113,6 @@ async fn serve(config: Config, around_damage: bool) -> Result<(), Failure> {
 
 /// Runs a gateway without a core.
 async fn serve_alone(config: Config) -> Result<(), Failure> {
-    // It has no large tables that would gain by huge pages, and the first touch of each stops a worker for up to 5 ms.
-    #[cfg(target_os = "linux")]
-    if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
-        tracing::warn!(%error, "huge pages stay on: many new connections at once may delay messages");
-    }
     let mut signals = Signals::new()?;
     let cores = config.gateway.cores.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     tracing::info!(cores, "a gateway alone: takes clients when a core answers");

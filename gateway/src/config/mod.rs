@@ -50,6 +50,8 @@ pub struct Config {
     pub shards: u16,
     /// How long a stopping node waits for what is in flight.
     pub drain_timeout: Span,
+    /// What it takes of its machine.
+    pub process: ProcessConfig,
     /// Encryption of the client port.
     pub tls: TlsConfig,
     /// Other nodes.
@@ -89,6 +91,16 @@ pub enum RoleName {
     Gateway,
     /// Log, order, deliveries.
     Core,
+}
+
+/// `[process]`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ProcessConfig {
+    /// Threads that run connections and shards; 0: one for each core.
+    pub workers: u16,
+    /// Whether a core asks the system for memory in pages of 2 MiB.
+    pub huge_pages: bool,
 }
 
 /// `[tls]`.
@@ -301,6 +313,7 @@ impl Default for Config {
             roles: vec![RoleName::Gateway, RoleName::Core],
             shards: 64,
             drain_timeout: Span(Duration::from_secs(10)),
+            process: ProcessConfig { workers: 0, huge_pages: true },
             tls: TlsConfig { cert: PathBuf::new(), key: PathBuf::new(), allow_plain_tcp_on_public_addresses: false },
             cluster: ClusterConfig {
                 listen: SocketAddr::from(([127, 0, 0, 1], 7402)),

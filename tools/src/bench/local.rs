@@ -117,9 +117,13 @@ impl LocalNode {
 }
 
 impl LocalCluster {
-    /// Starts so many nodes with so many shards, each with these arguments besides, and waits until all are ready.
+    /// Starts so many nodes with so many shards, each with these arguments besides, and waits until all are ready. Unless those say otherwise
+    /// they are set as nodes should be that share a virtual machine: each with its part of the cores, and without huge pages.
     pub fn start(nodes: u16, shards: u16, arguments: &[String]) -> anyhow::Result<LocalCluster> {
-        LocalCluster::start_with_gateways(nodes, 0, shards, arguments)
+        let workers = (std::thread::available_parallelism()?.get() / usize::from(nodes)).max(1);
+        let sharing =
+            nodes::arguments([("process.workers", workers.to_string()), ("process.huge_pages", "false".into())]);
+        LocalCluster::start_with_gateways(nodes, 0, shards, &[&sharing, arguments].concat())
     }
 
     /// The same with gateways of their own, which have these arguments too.

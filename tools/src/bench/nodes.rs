@@ -223,7 +223,7 @@ impl GatewayChild {
 }
 
 /// Keys of a configuration, and their values, as a command line has them.
-fn arguments<const N: usize>(settings: [(&str, String); N]) -> Vec<String> {
+pub fn arguments<const N: usize>(settings: [(&str, String); N]) -> Vec<String> {
     settings.into_iter().flat_map(|(key, value)| ["--set".to_owned(), format!("{key}={value}")]).collect()
 }
 
