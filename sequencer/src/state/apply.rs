@@ -92,7 +92,10 @@ impl ShardState {
         let ids = hashes.iter().fold(0, |seen: u32, each| seen ^ self.dedup.touch(each.id));
         let near = |id: &ConversationId, row: &ConversationRow| id.0 as u64 ^ row.last_seq.0;
         let rows = self.conversations.touch(hashes.iter().map(|each| each.conversation), near);
-        let near = |_: &(ConversationId, UserId), row: &MemberRow| row.visible_from.0;
+        // A member's row lies on several lines of the cache: all of them that a send reads.
+        let near = |(_, user): &(ConversationId, UserId), row: &MemberRow| {
+            user.0 ^ u64::from(row.is_active()) ^ u64::from(row.has_draft())
+        };
         let members = self.members.touch(hashes.iter().filter_map(|each| each.member), near);
         std::hint::black_box((ids, rows, members));
         hashes
