@@ -44,9 +44,12 @@ pub struct Args {
     /// Messages a second between others: alone first, then beside the logins
     #[arg(long, default_value_t = 1000.0)]
     beside: f64,
-    /// Seconds measured
-    #[arg(long, default_value_t = 10.0)]
+    /// Seconds measured in a round, of each
+    #[arg(long, default_value_t = 3.0)]
     seconds: f64,
+    /// Rounds: p99 of the same load differs severalfold from one minute to the next, so the median round is judged
+    #[arg(long, default_value_t = 9, value_parser = clap::value_parser!(u16).range(1..))]
+    rounds: u16,
     #[command(flatten)]
     target: TargetArgs,
 }
@@ -70,7 +73,10 @@ struct Report {
     busy: u64,
     /// Answered in any other way.
     others: u64,
+    /// The round of the median ratio.
     beside: BesideReport,
+    /// All of them, by their ratios.
+    rounds: Vec<BesideReport>,
     gates: Vec<Gate>,
 }
 
@@ -82,16 +88,20 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     let target = Target::open(&args.target, globals, 1, &[])?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (name, server) = runtime.block_on(register(&target))?;
-    let mut beside = Beside::alone(args.beside, args.seconds, &target, &target.servers(&server)?)?;
-    eprintln!("bench: {} logins/s beside them", args.rate);
-    let window = Window::after(WARMUP, args.seconds);
-    let answers = std::thread::scope(|scope| {
-        let others = beside.run(scope, window);
-        let answers = runtime.block_on(sign_in(&server, &name, args.rate, window));
-        others.join().map_err(|_| anyhow::anyhow!("the load beside panicked"))??;
-        answers
-    })?;
-    tell(&report(args, &answers, beside.report()), globals.output)
+    let (answers, mut rounds) = (Arc::new(Mutex::new(Answers::default())), Vec::new());
+    for _ in 0..args.rounds {
+        let mut beside = Beside::alone(args.beside, args.seconds, &target, &target.servers(&server)?)?;
+        eprintln!("bench: {} logins/s beside them", args.rate);
+        let window = Window::after(WARMUP, args.seconds);
+        std::thread::scope(|scope| {
+            let others = beside.run(scope, window);
+            let offered = runtime.block_on(sign_in(&server, &name, args.rate, window, &answers));
+            others.join().map_err(|_| anyhow::anyhow!("the load beside panicked"))??;
+            offered
+        })?;
+        rounds.push(beside.report());
+    }
+    tell(&report(args, &answers.lock(), rounds), globals.output)
 }
 
 /// Somebody new who has a password; and where the server is.
@@ -105,18 +115,24 @@ async fn register(target: &Target) -> Result<(String, String), Failure> {
 }
 
 /// Offers logins until the window closes, and waits for their answers.
-async fn sign_in(server: &str, name: &str, rate: f64, window: Window) -> anyhow::Result<Answers> {
+async fn sign_in(
+    server: &str,
+    name: &str,
+    rate: f64,
+    window: Window,
+    answers: &Arc<Mutex<Answers>>,
+) -> anyhow::Result<()> {
     let mut connections = Vec::new();
     for _ in 0..CONNECTIONS {
         connections.push(Connection::connect(server, Options::default()).await?.0);
     }
-    let (answers, name): (_, Arc<str>) = (Arc::new(Mutex::new(Answers::default())), name.into());
+    let name: Arc<str> = name.into();
     let mut arrivals = Arrivals::open(rate, 0, 1, monotonic_ns(), window.to_ns);
     let (mut asked, mut tasks) = (0, tokio::task::JoinSet::new());
     while arrivals.next_due(monotonic_ns()).is_some() {
         while let Some(due_ns) = arrivals.take(monotonic_ns()) {
             let connection = connections[asked % CONNECTIONS].clone();
-            let (answers, name) = (Arc::clone(&answers), Arc::clone(&name));
+            let (answers, name) = (Arc::clone(answers), Arc::clone(&name));
             asked += 1;
             tasks.spawn(async move {
                 let answer = connection.login(&name, PASSWORD).await.map(drop);
@@ -129,8 +145,7 @@ async fn sign_in(server: &str, name: &str, rate: f64, window: Window) -> anyhow:
         tokio::time::sleep(LOOK_EVERY).await;
     }
     while tasks.join_next().await.is_some() {}
-    let answers = std::mem::take(&mut *answers.lock());
-    Ok(answers)
+    Ok(())
 }
 
 impl Answers {
@@ -146,27 +161,32 @@ impl Answers {
     }
 }
 
-fn report(args: &Args, answers: &Answers, beside: BesideReport) -> Report {
+fn report(args: &Args, answers: &Answers, mut rounds: Vec<BesideReport>) -> Report {
+    rounds.sort_by(|one, other| one.ratio.total_cmp(&other.ratio));
+    let beside = rounds[rounds.len() / 2].clone();
     let signed_in: u64 = answers.signed_in.counts().iter().map(|(_, count)| count).sum();
     Report {
         offered_per_s: args.rate,
-        signed_in_per_s: signed_in as f64 / args.seconds,
+        signed_in_per_s: signed_in as f64 / args.seconds / f64::from(args.rounds),
         signed_in_ms: answers.signed_in.percentiles(),
         busy: answers.busy,
         others: answers.others,
         gates: vec![Gate::at_most("p99 of messages beside the logins over before", beside.ratio, GATE_BESIDE)],
         beside,
+        rounds,
     }
 }
 
 impl Told for Report {
     fn rows(&self) -> Vec<(&'static str, String)> {
         let answered = format!("{} told to come later, {} failed", self.busy, self.others);
+        let ratios: Vec<String> = self.rounds.iter().map(|round| format!("{:.2}", round.ratio)).collect();
         vec![
             ("logins", format!("{:.0}/s offered, {:.1}/s signed in", self.offered_per_s, self.signed_in_per_s)),
             ("signed in", self.signed_in_ms.words()),
             ("the others", answered),
             ("messages", self.beside.words()),
+            ("all rounds", format!("p99 over p99: {}", ratios.join(", "))),
         ]
     }
 
@@ -175,6 +195,6 @@ impl Told for Report {
     }
 
     fn faults(&self) -> u64 {
-        self.others + self.beside.faults
+        self.others + self.rounds.iter().map(|round| round.faults).sum::<u64>()
     }
 }
