@@ -11,7 +11,7 @@ use fanout::push::WhoIsThere;
 use fanout::tail::{Hint, Presence, Standing};
 use fanout::{Code, Fault};
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use hashbrown::{HashMap, HashSet};
 use logstore::id::{ConversationId, TimeMs, UserId};
 
@@ -191,17 +191,21 @@ async fn tell_watchers(core: &LocalCore, changed: &[UserId]) {
     }
 }
 
-/// Tells those who watch them here.
+/// Tells those who watch them here. Home by home: one that cannot be read takes nothing from the others.
 pub(super) async fn tell(core: &LocalCore, presences: &[Presence]) {
-    let (mut news, mut watching) = (HashMap::new(), Vec::new());
+    let (mut news, mut watching) = (HashMap::new(), HashMap::<_, Vec<_>>::new());
     for presence in presences {
         let watchers = core.tails().presences().watches().tell(presence, core.now());
-        watching.extend(watchers.into_iter().map(|by| (presence.user, by)));
+        let home = core.sequencer().shard_of(ConversationId::system(presence.user)).id();
+        watching.entry(home).or_default().extend(watchers.into_iter().map(|by| (presence.user, by)));
         news.insert(presence.user, Hint::Presence(*presence));
     }
-    for (user, by) in core.services().relations.seen(watching).await.unwrap_or_default() {
-        core.tails().tell(by, &news[&user]);
-    }
+    let told = watching.into_values().map(async |pairs| {
+        for (user, by) in core.services().relations.seen(pairs).await.unwrap_or_default() {
+            core.tails().tell(by, &news[&user]);
+        }
+    });
+    join_all(told).await;
 }
 
 /// Told to the other members of 1:1s and small groups; of large ones nobody could read it. Who may not write there is told no reason.
