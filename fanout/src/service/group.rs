@@ -65,7 +65,6 @@ impl Groups {
         check_request(request)?;
         name::check_title(name, &self.core.limits)?;
         self.core.count_addition(creator)?;
-        self.check_users(&members).await?;
         self.check_admitted(creator, &members).await?;
         self.check_room(0, members.len() + 1)?;
         let group = group_of(creator, request);
@@ -86,7 +85,6 @@ impl Groups {
         request: ClientMsgId,
     ) -> Result<(SeqId, Vec<UserId>), Fault> {
         self.core.count_addition(actor)?;
-        self.check_users(&users).await?;
         self.check_admitted(actor, &users).await?;
         self.let_in(actor, group, users, request).await
     }
@@ -172,24 +170,19 @@ impl Groups {
         }
     }
 
-    async fn check_users(&self, users: &[UserId]) -> Result<(), Fault> {
-        self.check_count(users.len())?;
-        let no_user = users.iter().copied().find(|user| !is_user_id(*user));
-        let missing = self.core.those(users, |state, user| !exists(state, user)).await?;
-        match no_user.or(missing.first().copied()) {
-            None => Ok(()),
-            Some(user) => Err(Fault::new(Code::NoSuchUser, format!("no such user: {user}"))),
-        }
-    }
-
-    /// Nobody is made a member, or invited, by who may not write to him. Whether that is a block he is not told.
+    /// All of them are there, and nobody is made a member, or invited, by who may not write to him. Whether that is a block he is not told.
     async fn check_admitted(&self, actor: UserId, users: &[UserId]) -> Result<(), Fault> {
+        self.check_count(users.len())?;
         let refuses = |state: &Look<'_>, user: UserId| {
             user != actor && state.user(user).is_some_and(|row| !row.person().admits(actor))
         };
-        match self.core.those(users, refuses).await?.first() {
-            None => Ok(()),
-            Some(user) => Err(Fault::new(Code::NotAllowed, format!("user {user} is not added by everybody"))),
+        let out = self.core.those(users, |state, user| !exists(state, user) || refuses(state, user)).await?;
+        let no_user = users.iter().copied().find(|user| !is_user_id(*user));
+        let missing = self.core.those(&out, |state, user| !exists(state, user)).await?;
+        match (no_user.or(missing.first().copied()), out.first()) {
+            (Some(user), _) => Err(Fault::new(Code::NoSuchUser, format!("no such user: {user}"))),
+            (None, Some(user)) => Err(Fault::new(Code::NotAllowed, format!("user {user} is not added by everybody"))),
+            (None, None) => Ok(()),
         }
     }
 

@@ -68,7 +68,6 @@ impl Groups {
             }
             GroupEdited::Invited(users) => {
                 self.core.count_signal(actor)?;
-                self.check_users(users).await?;
                 self.check_admitted(actor, users).await
             }
             _ => self.check_count(what.users().len()),
