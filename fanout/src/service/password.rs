@@ -8,8 +8,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use argon2::password_hash::phc::PasswordHash;
-use argon2::{Argon2, Params, PasswordHasher, PasswordVerifier};
+use argon2::password_hash::phc::{Output, PasswordHash};
+use argon2::{Algorithm, Argon2, Block, Params, PasswordHasher, Version};
 use parking_lot::Mutex;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
@@ -41,6 +41,33 @@ type Work = Box<dyn FnOnce(&Spare) + Send>;
 /// The pool. Its threads end with it.
 pub(super) struct Passwords {
     queue: Sender<Work>,
+    memory: Arc<Memory>,
+}
+
+/// What hashes have worked in. Memory that is new for each is touched for the first time, 2 MiB at once, and a virtual core does nothing
+/// else meanwhile. When nobody waits only that of one hash is kept.
+#[derive(Default)]
+struct Memory(Mutex<Vec<Vec<Block>>>);
+
+impl Memory {
+    /// Whether a password is the one a hash was made of; `None` of a hash that no password has.
+    fn fits(&self, password: &str, hash: &PasswordHash) -> Option<bool> {
+        let (salt, expected, params) = (hash.salt.as_ref()?, hash.hash.as_ref()?, Params::try_from(hash).ok()?);
+        let algorithm = Algorithm::try_from(hash.algorithm.as_str()).ok()?;
+        let version = hash.version.map_or(Ok(Version::default()), Version::try_from).ok()?;
+        let (mut blocks, mut made) = (self.0.lock().pop().unwrap_or_default(), vec![0; expected.len()]);
+        blocks.resize(params.block_count(), Block::default());
+        let argon2 = Argon2::new(algorithm, version, params);
+        let hashed = argon2.hash_password_into_with_memory(password.as_bytes(), salt, &mut made, &mut blocks);
+        self.0.lock().push(blocks);
+        hashed.ok()?;
+        // Outputs are compared in constant time.
+        Some(Output::new(&made).ok()? == *expected)
+    }
+
+    fn let_go(&self) {
+        self.0.lock().truncate(1);
+    }
 }
 
 impl Passwords {
@@ -52,18 +79,18 @@ impl Passwords {
 
     fn with_threads(threads: usize, limits: &Limits) -> Passwords {
         let (queue, work) = channel(limits.password_queue.max(1) as usize);
-        let work = Arc::new(Mutex::new(work));
+        let (work, memory) = (Arc::new(Mutex::new(work)), Arc::<Memory>::default());
         // Nodes that share a machine begin at different cores.
         for core in (std::process::id() as usize % (threads + 1)..).take(threads) {
-            let work = Arc::clone(&work);
+            let (work, memory) = (Arc::clone(&work), Arc::clone(&memory));
             let started = Spare::start("passwords", core, SPARED_WITHIN).and_then(|spare| {
-                std::thread::Builder::new().name("passwords".into()).spawn(move || serve(&work, &spare))
+                std::thread::Builder::new().name("passwords".into()).spawn(move || serve(&work, &spare, &memory))
             });
             if let Err(error) = started {
                 tracing::error!(%error, "a thread for passwords could not be started");
             }
         }
-        Passwords { queue }
+        Passwords { queue, memory }
     }
 
     /// [`Code::Busy`] if a password would find no place now: who is turned away need not be looked up first.
@@ -83,11 +110,11 @@ impl Passwords {
 
     /// Whether a password is the one a PHC string was made of. Without one it takes as long and says no.
     pub async fn verify(&self, password: &str, phc: Option<String>) -> Result<bool, Fault> {
-        let password = password.to_owned();
+        let (password, memory) = (password.to_owned(), Arc::clone(&self.memory));
         self.run(move || {
             let known = phc.as_deref().filter(|phc| !phc.is_empty());
             let hash = PasswordHash::new(known.unwrap_or(NOBODYS_PHC));
-            let fits = hash.is_ok_and(|hash| Argon2::default().verify_password(password.as_bytes(), &hash).is_ok());
+            let fits = hash.is_ok_and(|hash| memory.fits(&password, &hash) == Some(true));
             fits && known.is_some()
         })
         .await
@@ -120,7 +147,7 @@ fn failed() -> Fault {
 }
 
 /// What a thread does until the pool is gone.
-fn serve(queue: &Mutex<Receiver<Work>>, spare: &Spare) {
+fn serve(queue: &Mutex<Receiver<Work>>, spare: &Spare, memory: &Memory) {
     // Linux keeps this by thread; where it cannot be had, hashes compete.
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::setpriority_process(Some(rustix::thread::gettid()), KINDNESS) {
@@ -133,8 +160,10 @@ fn serve(queue: &Mutex<Receiver<Work>>, spare: &Spare) {
         };
         let Some(work) = work else { return };
         work(spare);
-        if waiting >= RUSH {
-            std::thread::sleep(REST);
+        match waiting {
+            0 => memory.let_go(),
+            RUSH.. => std::thread::sleep(REST),
+            _ => {}
         }
     }
 }
@@ -177,6 +206,18 @@ mod tests {
         assert!(pool.verify("correct horse", Some(phc.clone())).await.unwrap());
         assert!(!pool.verify("wrong horse", Some(phc)).await.unwrap());
         assert!(!pool.verify("", Some(String::new())).await.unwrap());
+    }
+
+    #[test]
+    fn hashes_of_any_size_and_version_are_checked_in_memory_that_others_have_worked_in() {
+        let memory = Memory::default();
+        for (kib, lanes, version) in [(64, 1, Version::V0x13), (256, 2, Version::V0x13), (32, 1, Version::V0x10)] {
+            let params = Params::new(kib, 2, lanes, Some(16 * lanes as usize)).unwrap();
+            let hash = Argon2::new(Algorithm::Argon2id, version, params).hash_password(b"correct horse").unwrap();
+            assert_eq!(memory.fits("wrong horse", &hash), Some(false));
+            assert_eq!(memory.fits("correct horse", &hash), Some(true));
+        }
+        assert_eq!(memory.0.lock().len(), 1);
     }
 
     #[test]
