@@ -1,7 +1,7 @@
 //! `skein bench logins`: more people sign in at once than passwords can be checked, and others go on writing to each other.
 //!
 //! What always holds: logins come at their times whatever the server does; each is answered with a session or with when to come again, and
-//! anything else is a fault; the messages are checked as in `bench send`.
+//! anything else is a fault; a turn without logins begins when the last one is answered; the messages are checked as in `bench send`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 use super::arrivals::Arrivals;
-use super::beside::{Beside, BesideReport};
+use super::beside::{BesideReport, Turns, in_turns};
 use super::latency::{Latency, Percentiles};
 use super::poll::monotonic_ns;
 use super::send::plan::Window;
@@ -23,12 +23,16 @@ use crate::admin::connect;
 use crate::exit::{Failure, Outcome};
 use crate::output::Globals;
 
-/// p99 of the messages beside the logins, over before.
+/// p99 of the messages beside the logins, over those in between.
 const GATE_BESIDE: f64 = 1.3;
 /// Logins come over so many connections.
 const CONNECTIONS: usize = 8;
-/// Seconds of load before figures are taken.
-const WARMUP: f64 = 2.0;
+/// Seconds that are measured of a turn, with logins or without.
+const TURN: f64 = 0.5;
+/// Seconds of logins before: by then passwords queue.
+const WARMUP: f64 = 0.1;
+/// Of a server that is started for it. The queue is full all the time, however long it is; a short one is empty soon after a turn.
+const SHORT_QUEUE: &str = "limits.password_queue=8";
 /// How often it is looked whether a login is due.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 const PASSWORD: &str = "a password of the bench";
@@ -41,15 +45,12 @@ pub struct Args {
     /// Logins a second, open loop
     #[arg(long, default_value_t = 1000.0)]
     rate: f64,
-    /// Messages a second between others: alone first, then beside the logins
+    /// Messages a second between others
     #[arg(long, default_value_t = 1000.0)]
     beside: f64,
-    /// Seconds measured in a round, of each
-    #[arg(long, default_value_t = 3.0)]
+    /// Seconds in which half seconds with logins and without take turns
+    #[arg(long, default_value_t = 90.0)]
     seconds: f64,
-    /// Rounds: p99 of the same load differs severalfold from one minute to the next, so the median round is judged
-    #[arg(long, default_value_t = 9, value_parser = clap::value_parser!(u16).range(1..))]
-    rounds: u16,
     #[command(flatten)]
     target: TargetArgs,
 }
@@ -60,6 +61,7 @@ struct Answers {
     signed_in: Latency,
     busy: u64,
     others: u64,
+    turns: usize,
 }
 
 /// What is told.
@@ -73,10 +75,10 @@ struct Report {
     busy: u64,
     /// Answered in any other way.
     others: u64,
-    /// The round of the median ratio.
+    /// With logins, and as many without.
+    turns: usize,
+    /// Of all turns together.
     beside: BesideReport,
-    /// All of them, by their ratios.
-    rounds: Vec<BesideReport>,
     gates: Vec<Gate>,
 }
 
@@ -85,23 +87,17 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     if [args.rate, args.beside, args.seconds].iter().any(|figure| !(figure.is_finite() && *figure > 0.0)) {
         return Err(Failure::Usage("--rate, --beside and --seconds must be above 0".into()));
     }
-    let target = Target::open(&args.target, globals, 1, &[])?;
+    let target = Target::open(&args.target, globals, 1, &[SHORT_QUEUE.into()])?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (name, server) = runtime.block_on(register(&target))?;
-    let (answers, mut rounds) = (Arc::new(Mutex::new(Answers::default())), Vec::new());
-    for _ in 0..args.rounds {
-        let mut beside = Beside::alone(args.beside, args.seconds, &target, &target.servers(&server)?)?;
-        eprintln!("bench: {} logins/s beside them", args.rate);
-        let window = Window::after(WARMUP, args.seconds);
-        std::thread::scope(|scope| {
-            let others = beside.run(scope, window);
-            let offered = runtime.block_on(sign_in(&server, &name, args.rate, window, &answers));
-            others.join().map_err(|_| anyhow::anyhow!("the load beside panicked"))??;
-            offered
-        })?;
-        rounds.push(beside.report());
-    }
-    tell(&report(args, &answers.lock(), rounds), globals.output)
+    eprintln!("bench: {} messages/s between two, and in turns {} logins/s beside them", args.beside, args.rate);
+    let answers = Arc::new(Mutex::new(Answers::default()));
+    let beside = in_turns((args.beside, args.seconds), &target, &target.servers(&server)?, |window| {
+        // Who signs in does so from another machine.
+        fanout::run_when_idle();
+        runtime.block_on(take_turns(&server, name.into(), args.rate, window, &answers))
+    })?;
+    tell(&report(args, &answers.lock(), beside), globals.output)
 }
 
 /// Somebody new who has a password; and where the server is.
@@ -114,25 +110,45 @@ async fn register(target: &Target) -> Result<(String, String), Failure> {
     Ok((name, server))
 }
 
-/// Offers logins until the window closes, and waits for their answers.
-async fn sign_in(
+/// Turns without logins and with them, as many as end within the window.
+async fn take_turns(
     server: &str,
-    name: &str,
+    name: Arc<str>,
     rate: f64,
     window: Window,
     answers: &Arc<Mutex<Answers>>,
-) -> anyhow::Result<()> {
-    let mut connections = Vec::new();
+) -> anyhow::Result<Turns> {
+    let (mut connections, mut turns) = (Vec::new(), Turns::default());
     for _ in 0..CONNECTIONS {
         connections.push(Connection::connect(server, Options::default()).await?.0);
     }
-    let name: Arc<str> = name.into();
+    tokio::time::sleep(Duration::from_nanos(window.from_ns.saturating_sub(monotonic_ns()))).await;
+    while Window::after(TURN + WARMUP, TURN).to_ns <= window.to_ns {
+        turns.alone.push(Window::after(0.0, TURN));
+        tokio::time::sleep(Duration::from_secs_f64(TURN)).await;
+        let turn = Window::after(WARMUP, TURN);
+        sign_in(&connections, &name, rate, turn, answers).await;
+        turns.beside.push(turn);
+    }
+    answers.lock().turns = turns.beside.len();
+    anyhow::ensure!(!turns.beside.is_empty(), "there was no time for a turn: more --seconds");
+    Ok(turns)
+}
+
+/// Offers logins until the window closes, and waits for their answers.
+async fn sign_in(
+    connections: &[Connection],
+    name: &Arc<str>,
+    rate: f64,
+    window: Window,
+    answers: &Arc<Mutex<Answers>>,
+) {
     let mut arrivals = Arrivals::open(rate, 0, 1, monotonic_ns(), window.to_ns);
     let (mut asked, mut tasks) = (0, tokio::task::JoinSet::new());
     while arrivals.next_due(monotonic_ns()).is_some() {
         while let Some(due_ns) = arrivals.take(monotonic_ns()) {
             let connection = connections[asked % CONNECTIONS].clone();
-            let (answers, name) = (Arc::clone(answers), Arc::clone(&name));
+            let (answers, name) = (Arc::clone(answers), Arc::clone(name));
             asked += 1;
             tasks.spawn(async move {
                 let answer = connection.login(&name, PASSWORD).await.map(drop);
@@ -145,7 +161,6 @@ async fn sign_in(
         tokio::time::sleep(LOOK_EVERY).await;
     }
     while tasks.join_next().await.is_some() {}
-    Ok(())
 }
 
 impl Answers {
@@ -161,32 +176,29 @@ impl Answers {
     }
 }
 
-fn report(args: &Args, answers: &Answers, mut rounds: Vec<BesideReport>) -> Report {
-    rounds.sort_by(|one, other| one.ratio.total_cmp(&other.ratio));
-    let beside = rounds[rounds.len() / 2].clone();
+fn report(args: &Args, answers: &Answers, beside: BesideReport) -> Report {
     let signed_in: u64 = answers.signed_in.counts().iter().map(|(_, count)| count).sum();
     Report {
         offered_per_s: args.rate,
-        signed_in_per_s: signed_in as f64 / args.seconds / f64::from(args.rounds),
+        signed_in_per_s: signed_in as f64 / TURN / answers.turns as f64,
         signed_in_ms: answers.signed_in.percentiles(),
         busy: answers.busy,
         others: answers.others,
-        gates: vec![Gate::at_most("p99 of messages beside the logins over before", beside.ratio, GATE_BESIDE)],
+        gates: vec![Gate::at_most("p99 of messages beside the logins over without", beside.ratio, GATE_BESIDE)],
+        turns: answers.turns,
         beside,
-        rounds,
     }
 }
 
 impl Told for Report {
     fn rows(&self) -> Vec<(&'static str, String)> {
         let answered = format!("{} told to come later, {} failed", self.busy, self.others);
-        let ratios: Vec<String> = self.rounds.iter().map(|round| format!("{:.2}", round.ratio)).collect();
         vec![
             ("logins", format!("{:.0}/s offered, {:.1}/s signed in", self.offered_per_s, self.signed_in_per_s)),
             ("signed in", self.signed_in_ms.words()),
             ("the others", answered),
             ("messages", self.beside.words()),
-            ("all rounds", format!("p99 over p99: {}", ratios.join(", "))),
+            ("turns", format!("{} with logins, and as many without", self.turns)),
         ]
     }
 
@@ -195,6 +207,6 @@ impl Told for Report {
     }
 
     fn faults(&self) -> u64 {
-        self.others + self.rounds.iter().map(|round| round.faults).sum::<u64>()
+        self.others + self.beside.faults
     }
 }

@@ -78,6 +78,8 @@ impl Window {
 pub enum Order {
     /// Sending begins: figures are taken then.
     Begin(Window),
+    /// Each message's time is to be told, not only what they come to.
+    KeepEach,
     /// Sending is over: per conversation, how many were acknowledged and the highest seq_id.
     Finish(Vec<(u64, u64)>),
 }

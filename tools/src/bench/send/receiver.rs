@@ -42,6 +42,8 @@ pub struct ReceiverReport {
     pub received_in_window: u64,
     /// From the moment a message was due until it was received here; of those due in the window.
     pub send_to_receive: Percentiles,
+    /// Of each of them, if that was asked for: when it was due, and how long it took, in nanoseconds.
+    pub each: Vec<(u64, u64)>,
     /// Receipts that were refused.
     pub receipts_refused: u64,
     /// Deliver frames received.
@@ -89,6 +91,7 @@ struct Half {
     texts: Texts,
     window: Option<Window>,
     latency: Latency,
+    each: Option<Vec<(u64, u64)>>,
     in_window: u64,
     receipts_refused: u64,
     frames: u64,
@@ -116,6 +119,7 @@ impl Half {
             texts: Texts::open(plan.texts.as_deref())?,
             window: None,
             latency: Latency::new(),
+            each: None,
             in_window: 0,
             receipts_refused: 0,
             frames: 0,
@@ -143,6 +147,7 @@ impl Half {
             self.turn()?;
             match orders.try_recv() {
                 Ok(Order::Begin(window)) => self.window = Some(window),
+                Ok(Order::KeepEach) => self.each = Some(Vec::new()),
                 Ok(Order::Finish(acked)) => (finish, moved) = (Some(acked), Instant::now()),
                 Err(TryRecvError::Empty) => {}
                 Err(TryRecvError::Disconnected) if finish.is_some() => {}
@@ -164,11 +169,12 @@ impl Half {
         }
     }
 
-    fn report(&self) -> ReceiverReport {
+    fn report(&mut self) -> ReceiverReport {
         ReceiverReport {
             findings: self.checker.findings,
             received_in_window: self.in_window,
             send_to_receive: self.latency.percentiles(),
+            each: self.each.take().unwrap_or_default(),
             receipts_refused: self.receipts_refused,
             frames: self.frames,
         }
@@ -242,7 +248,9 @@ impl Half {
         if let Some(window) = &self.window {
             self.in_window += u64::from(window.holds(self.now_ns));
             if window.holds(stamp.due_ns) {
-                self.latency.record(self.now_ns.saturating_sub(stamp.due_ns));
+                let took_ns = self.now_ns.saturating_sub(stamp.due_ns);
+                self.latency.record(took_ns);
+                self.each.iter_mut().for_each(|each| each.push((stamp.due_ns, took_ns)));
             }
         }
     }

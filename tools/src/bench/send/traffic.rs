@@ -54,6 +54,11 @@ impl Traffic {
         self.other.pid()
     }
 
+    /// The report is to have each message's time.
+    pub fn keep_each(&mut self) -> anyhow::Result<()> {
+        self.other.tell(&Order::KeepEach)
+    }
+
     /// Sends from now until the window closes, and waits until everything is received.
     pub fn run(&mut self, window: Window, at_edges: impl FnMut()) -> anyhow::Result<ReceiverReport> {
         self.other.tell(&Order::Begin(window))?;
