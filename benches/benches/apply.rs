@@ -6,7 +6,8 @@
 //! ones down. Times are of the wall: on a busy machine they say nothing.
 //!
 //! `groups` is another shard, with 20,000 groups of 50 members. A message costs a look at its sender's row as well there (`sends`); `changes` is
-//! what it costs to add a member, and to take him out again.
+//! what it costs to add a member, and to take him out again. `steady` are the same sends to a shard that has been running for long: it seals, and ids
+//! leave its window as fast as they come. All other cases grow, so they also measure what the machine takes to hand out new memory.
 
 use std::time::{Duration, Instant};
 
@@ -27,6 +28,10 @@ const BODY_LEN: usize = 200;
 const BEGIN: u64 = 1_800_000_000_000;
 const GROUPS: u64 = 20_000;
 const GROUP_MEMBERS: u64 = 50;
+/// Entries from one Seal to the next: 64 MiB of messages.
+const GENERATION_ENTRIES: u64 = 1024;
+/// From one entry to the next in a shard that runs steadily: 16,000 messages a second, and two million ids in the window.
+const STEADY_MS: u64 = 16;
 
 /// Where a message goes, and who sends it, by a number in 0..1.
 type Pick = fn(f64) -> (ConversationId, UserId);
@@ -35,6 +40,7 @@ type Pick = fn(f64) -> (ConversationId, UserId);
 struct Shard {
     state: ShardState,
     index: u64,
+    now: TimeMs,
     messages: u64,
     random: u64,
 }
@@ -51,8 +57,13 @@ fn member(group: u64, n: u64) -> UserId {
 
 impl Shard {
     fn empty() -> Shard {
-        let mut shard =
-            Shard { state: ShardState::new(ShardId(1)), index: 0, messages: 0, random: 0x2545_f491_4f6c_dd1d };
+        let mut shard = Shard {
+            state: ShardState::new(ShardId(1)),
+            index: 0,
+            now: TimeMs(BEGIN),
+            messages: 0,
+            random: 0x2545_f491_4f6c_dd1d,
+        };
         shard.apply_all(&[Command::Init {
             history: HistoryId(1),
             incarnation: 1,
@@ -104,7 +115,7 @@ impl Shard {
             builder.add(command);
         }
         self.index += 1;
-        let applied = self.state.apply(LogIndex(self.index), &builder.finish(TimeMs(BEGIN)));
+        let applied = self.state.apply(LogIndex(self.index), &builder.finish(self.now));
         assert!(!applied.outcomes.iter().any(|outcome| matches!(outcome, Outcome::Refused(_))));
     }
 
@@ -140,14 +151,14 @@ impl Shard {
                     conversation,
                     sender,
                     origin: ConnectionId(1),
-                    client_msg_id: ClientMsgId(u128::from(BEGIN) << 80 | noise ^ u128::from(self.messages)),
+                    client_msg_id: ClientMsgId(u128::from(self.now.0) << 80 | noise ^ u128::from(self.messages)),
                     kind: RecordKind::TEXT,
                     body_hash,
                     checked_upto: 0,
                     body: body.clone(),
                 }));
             }
-            entries.push(builder.finish(TimeMs(BEGIN)));
+            entries.push(builder.finish(self.now));
         }
         entries
     }
@@ -163,12 +174,12 @@ impl Shard {
                 let (group, visitor) = (visit.wrapping_mul(7_919) % GROUPS, UserId((1 << 32) | (visit / GROUPS)));
                 for (add, remove) in [(vec![visitor], Vec::new()), (Vec::new(), vec![visitor])] {
                     let number = u128::from(visit) << 1 | add.len() as u128;
-                    let request = ClientMsgId(u128::from(BEGIN) << 80 | 1 << 79 | number);
+                    let request = ClientMsgId(u128::from(self.now.0) << 80 | 1 << 79 | number);
                     let change = GroupChange::new(ConversationId::group(group), member(group, 0), request, add, remove);
                     builder.add(&Command::GroupChange(change));
                 }
             }
-            entries.push(builder.finish(TimeMs(BEGIN)));
+            entries.push(builder.finish(self.now));
         }
         entries
     }
@@ -179,6 +190,22 @@ impl Shard {
         for first in (0..count).step_by(64) {
             let entries = make(self, (count - first).min(64));
             spent += self.apply_timed(&entries);
+        }
+        spent
+    }
+
+    /// The same with time going on, and a Seal now and then whose segment is published at once.
+    fn time_steadily(&mut self, count: u64, pick: Pick) -> Duration {
+        let mut spent = Duration::ZERO;
+        for _ in 0..count {
+            if self.index.is_multiple_of(GENERATION_ENTRIES) {
+                let begin = Instant::now();
+                self.apply_all(&[Command::Seal]);
+                self.state.release_published(self.state.generation() - 1);
+                spent += begin.elapsed();
+            }
+            self.now.0 += STEADY_MS;
+            spent += self.time(1, |shard, count| shard.sends(count, pick));
         }
         spent
     }
@@ -218,11 +245,12 @@ fn apply(c: &mut Criterion) {
     group.bench_function("zipf_with_seals", |b| {
         b.iter_custom(|iterations| {
             let mut spent = Duration::ZERO;
-            for first in (0..iterations).step_by(1024) {
+            for first in (0..iterations).step_by(GENERATION_ENTRIES as usize) {
                 let begin = Instant::now();
                 shard.apply_all(&[Command::Seal]);
                 spent += begin.elapsed();
-                spent += shard.time((iterations - first).min(1024), |shard, count| shard.sends(count, zipf));
+                spent +=
+                    shard.time((iterations - first).min(GENERATION_ENTRIES), |shard, count| shard.sends(count, zipf));
             }
             spent
         });
@@ -243,6 +271,8 @@ fn groups(c: &mut Criterion) {
     group.bench_function("sends", |b| {
         b.iter_custom(|entries| shard.time(entries, |shard, count| shard.sends(count, anybody)));
     });
+    shard.time_steadily(12 * GENERATION_ENTRIES, anybody);
+    group.bench_function("steady", |b| b.iter_custom(|entries| shard.time_steadily(entries, anybody)));
     group.bench_function("changes", |b| b.iter_custom(|entries| shard.time(entries, Shard::changes)));
     group.finish();
 }
