@@ -13,7 +13,7 @@
 //!   restart, or one would refuse what another accepts;
 //! - only ids of accepted records are kept: refused ones are not in segments, so a rebuild could not bring them back;
 //! - leaving the window is logical. A generation's ids stay for look-ups until its segment is published here, for
-//!   until then they are nowhere else. (Nothing is published yet: every id of the log costs about 80 bytes.)
+//!   until then they are nowhere else. An id costs about 80 bytes.
 
 mod accepted;
 mod index;
