@@ -7,13 +7,13 @@
 //!   all shards at once: the time until the last one is in the audience (gate for a million: 5 s);
 //! - `attached`: all of them leave, and come again with cursors that are up to date: CPU time a user, over all shards (gate 3 us).
 //!
-//! After each of the two everybody has to be in the audience of every shard once, and messages have to reach their members' connections
+//! After each of the two everybody has to be in the audience of his conversations once, and messages have to reach their members' connections
 //! and no others.
 //!
 //! Rows of state are in memory. With `SKEIN_SEALED=1` they are in files alone, as after a start: each look reads them there, and who attaches
 //! is not answered at once; fewer users will do.
 //!
-//! `SKEIN_USERS` (default 1,000,000), `SKEIN_SHARDS` (default 4, as with `--dev`; a node has 64 unless it is told otherwise).
+//! `SKEIN_USERS` (default 1,000,000), `SKEIN_SHARDS` (default 64, as a node has unless it is told otherwise).
 
 use std::ops::Range;
 use std::path::Path;
@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 
 use benches::{Load, ScaledClock, Shards, ShardsOptions, Texts, cpu_time, number};
 use fanout::Limits;
-use fanout::tail::{Announcement, Attachment, Delivery, GatewayId, Hint, Resume, TailSink, Tails};
+use fanout::tail::{Announcement, Delivery, GatewayId, Hint, Listener, Resume, TailSink, Tails};
 use logstore::id::{ClientMsgId, ConnectionId, ConversationId, LogIndex, ShardId, TimeMs, UserId};
 use sequencer::{Clock, Command, CursorMoved, Outcome, Proposal, ProposalResult, Send, Shard};
 
@@ -62,7 +62,7 @@ fn main() {
 
 /// Nothing is sealed unless it is asked for.
 fn open(dir: &Path, clock: &Arc<ScaledClock>) -> Shards {
-    let shards = number("SKEIN_SHARDS", 4) as u16;
+    let shards = number("SKEIN_SHARDS", 64) as u16;
     Shards::open(dir, &ShardsOptions { shards, file_bytes: 64 << 20, seal_bytes: 1 << 30, merge_inputs: 16 }, clock)
 }
 
@@ -129,6 +129,11 @@ impl Core {
     fn new(shards: Shards, load: Load, clock: Arc<ScaledClock>) -> Core {
         let start = async { Tails::start(shards.sequencer().clone(), Arc::new(Limits::default())) };
         let tails = shards.runtime().block_on(start);
+        let began = Instant::now();
+        while !tails.is_surveyed() {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        println!("surveyed: who has conversations where is known after {:.2} s", began.elapsed().as_secs_f64());
         let (told, heard) = channel();
         let gateway = Arc::new(Counting { told, hinted: AtomicU64::new(0) });
         tails.register(GATEWAY, gateway.clone());
@@ -154,11 +159,10 @@ impl Core {
     async fn hand_over(&self) {
         let mut arriving = Vec::new();
         for part in self.connections.chunks(Resume::TOGETHER) {
-            let part: Arc<[(ConnectionId, UserId)]> = part.into();
+            let resume = self.tails.take_over(GATEWAY, part).await;
             for (shard, after) in self.tails.dispatched() {
-                let (tails, connections) = (self.tails.clone(), part.clone());
-                let resume = Resume { shard, gateway: GATEWAY, after, connections };
-                arriving.push(tokio::spawn(async move { tails.resume(resume).await }));
+                let (tails, resume) = (self.tails.clone(), resume.clone());
+                arriving.push(tokio::spawn(async move { tails.resume(&resume, shard, after).await }));
             }
         }
         for part in arriving {
@@ -171,13 +175,7 @@ impl Core {
         let shards = self.shards.sequencer().shards();
         let upto: Vec<(ShardId, LogIndex)> = shards.iter().map(|shard| (shard.id(), shard.applied())).collect();
         let before = cpu_time();
-        for &(connection, user) in &self.connections {
-            for &(shard, cursor) in &upto {
-                let announcement = Announcement { gateway: GATEWAY, connection, user, cursor, bodies: true };
-                let told = self.attach(shard, announcement);
-                assert!(told.rows.is_empty() && told.records.is_empty() && told.as_of >= cursor, "{told:?}");
-            }
-        }
+        self.connections.iter().for_each(|&(connection, user)| self.attach(connection, user, &upto));
         let us = (cpu_time() - before).as_secs_f64() * 1e6 / self.connections.len() as f64;
         self.check(2);
         println!(
@@ -189,23 +187,32 @@ impl Core {
     }
 
     /// As a core does it: at once, if what it has to look at is in memory.
-    fn attach(&self, shard: ShardId, announcement: Announcement) -> Attachment {
-        self.tails.announce_now(shard, announcement).unwrap_or_else(|| {
-            assert!(is_sealed(), "{announcement:?} is not answered at once");
-            let answer = self.tails.announce(shard, announcement);
-            self.shards.runtime().block_on(answer).expect("an answer")
-        })
+    fn attach(&self, connection: ConnectionId, user: UserId, cursors: &[(ShardId, LogIndex)]) {
+        let unchanged = self.tails.announce_to_all(Listener { gateway: GATEWAY, connection }, user, cursors);
+        if unchanged.len() == cursors.len() {
+            return;
+        }
+        assert!(is_sealed(), "user {user} is not answered at once");
+        for &(shard, cursor) in cursors.iter().filter(|(shard, _)| unchanged.iter().all(|(other, _)| other != shard)) {
+            let announcement = Announcement { gateway: GATEWAY, connection, user, cursor, bodies: true };
+            let told = self.shards.runtime().block_on(self.tails.announce(shard, announcement)).expect("an answer");
+            assert!(told.rows.is_empty() && told.records.is_empty() && told.as_of >= cursor, "{told:?}");
+        }
     }
 
-    /// Everybody is in every audience once, and hears what is written to him; `round` makes other messages of the same conversations.
+    /// Everybody is in the audience of his conversations once, and hears what is written to him, in a new group too; `round` makes other
+    /// messages.
     fn check(&self, round: u64) {
-        for shard in self.shards.sequencer().shards() {
-            // Nobody but the user himself hears what is told in his system log.
-            let hint = |user: UserId| self.tails.typing(shard.id(), ConversationId::system(user), user);
-            self.connections.iter().for_each(|(_, user)| hint(*user));
-            let hinted = self.gateway.hinted.swap(0, Ordering::Relaxed);
-            assert_eq!(hinted, self.connections.len() as u64, "connections in the audience of shard {}", shard.id());
+        let directs = (0..self.load.conversations()).map(|n| Load::conversation(n).0);
+        for id in directs.chain((0..groups(&self.load)).map(ConversationId::group)) {
+            self.tails.typing(self.shards.sequencer().shard_of(id).id(), id, UserId(0));
         }
+        let seated = self.connections.len() as u64 + groups(&self.load) * GROUP_USERS;
+        assert_eq!(self.gateway.hinted.swap(0, Ordering::Relaxed), seated, "connections in all audiences");
+        // Of users who are in none so far.
+        let new = groups(&self.load) + round;
+        create(self.shards.sequencer().shard_of(ConversationId::group(new)), &[new], self.clock.now());
+        self.is_heard_by(&members(new));
         let some = |count: u64| (0..count).step_by((count / WRITTEN_TO).max(1) as usize);
         let directs = some(self.load.conversations()).map(Load::conversation).map(|(id, users)| (id, users.to_vec()));
         let groups = some(groups(&self.load)).map(|group| (ConversationId::group(group), members(group)));
@@ -220,8 +227,12 @@ impl Core {
         let shard = self.shards.sequencer().shard_of(conversation);
         let sent = self.shards.runtime().block_on(shard.execute(Command::Send(send)));
         assert!(matches!(sent, Ok(Outcome::Sent(_))), "{sent:?}");
+        self.is_heard_by(users);
+    }
+
+    fn is_heard_by(&self, users: &[UserId]) {
         let theirs: Vec<ConnectionId> = users.iter().map(|user| ConnectionId(user.0)).collect();
-        assert_eq!(self.heard.recv_timeout(HEARD_WITHIN), Ok(theirs), "who hears what is written in {conversation}");
+        assert_eq!(self.heard.recv_timeout(HEARD_WITHIN), Ok(theirs), "who hears what was written");
     }
 
     fn close(self) {

@@ -42,18 +42,8 @@ fn record(conversation: ConversationId, seq: u64) -> CommittedRecord {
 fn entry(index: u64, conversation: impl Fn(u64) -> ConversationId) -> Arc<TailBatch> {
     // A step that has no factor in common with 1,000 visits them all, far from each other.
     let pick = |i: u64| conversation((index * RECORDS_PER_ENTRY + i) * 387 % CONVERSATIONS);
-    let applied = Applied {
-        shard: SHARD,
-        index: LogIndex(index),
-        time: TimeMs(index),
-        outcomes: Vec::new(),
-        records: (0..RECORDS_PER_ENTRY).map(|i| record(pick(i), index)).collect(),
-        imported: Vec::new(),
-        opened: false,
-        cursors: Vec::new(),
-        outbox_changed: false,
-        sealed: None,
-    };
+    let records = (0..RECORDS_PER_ENTRY).map(|i| record(pick(i), index)).collect();
+    let applied = Applied { records, ..Applied::new(SHARD, LogIndex(index), TimeMs(index)) };
     Arc::new(TailBatch { applied, payload: Bytes::new() })
 }
 

@@ -201,6 +201,8 @@ pub struct Applied {
     pub imported: Vec<CommittedRecord>,
     /// Whether conversations came to be seen that were imported: who is in them hears nothing of that in records.
     pub opened: bool,
+    /// Users who were given their row in a conversation, once for each.
+    pub placed: Vec<UserId>,
     /// Cursors that moved.
     pub cursors: Vec<CursorMoved>,
     /// Whether effects were added to or removed from the outbox.
@@ -211,7 +213,7 @@ pub struct Applied {
 
 impl Applied {
     /// An entry that has done nothing yet.
-    pub(crate) fn new(shard: ShardId, index: LogIndex, time: TimeMs) -> Applied {
+    pub fn new(shard: ShardId, index: LogIndex, time: TimeMs) -> Applied {
         Applied {
             shard,
             index,
@@ -220,6 +222,7 @@ impl Applied {
             records: Vec::new(),
             imported: Vec::new(),
             opened: false,
+            placed: Vec::new(),
             cursors: Vec::new(),
             outbox_changed: false,
             sealed: None,

@@ -75,7 +75,8 @@ impl Fence {
         if !state.is_complete() {
             return None;
         }
-        let generation = hub.lock().announce(announcement.listener(), user, groups_of(&members));
+        let seats = members.iter().filter_map(|(id, member)| seat_in(*id, member));
+        let generation = hub.lock().announce(announcement.listener(), user, seats);
         let (as_of, sealed) = (state.applied(), held.sealed().clone());
         let backlog_bytes = BACKLOG_BYTES_MAX / Bucket::COUNT * state.buckets_owned() as usize;
         Some(Fence { announcement, shard, as_of, rows, rest, sealed, backlog_records, backlog_bytes, generation })
@@ -128,26 +129,6 @@ pub(super) async fn warm_up(shard: &Shard, Announcement { user, cursor, bodies, 
     }
 }
 
-/// Puts the connection of a device that has missed nothing into the audience, and answers it. `None`, and nothing is done, if there may be
-/// something to tell: who has been told nothing yet has news wherever he has a conversation, and they are not looked at twice.
-pub(super) fn announce_unchanged(
-    shard: ShardId,
-    state: &Look<'_>,
-    hub: &Mutex<Hub>,
-    announcement: Announcement,
-) -> Option<Attachment> {
-    let Announcement { user, cursor, .. } = announcement;
-    if state.applied() < cursor || (cursor == LogIndex(0) && state.is_somewhere(user)) {
-        return None;
-    }
-    let members = state.conversations_of(user);
-    if members.iter().any(|(id, member)| changed(state, *id, member, cursor).is_some()) || !state.is_complete() {
-        return None;
-    }
-    hub.lock().announce(announcement.listener(), user, groups_of(&members));
-    Some(Attachment { shard, as_of: state.applied(), rows: Vec::new(), records: Vec::new() })
-}
-
 /// Those in which something has changed after the cursor, newest first. Sorted before rows are made of them, which are large.
 fn newest_changed<'a>(
     state: &Look<'_>,
@@ -164,7 +145,7 @@ fn newest_changed<'a>(
 }
 
 /// A conversation, if something of it has changed after the cursor that the member may know of.
-fn changed<'a>(
+pub(super) fn changed<'a>(
     state: &Look<'a>,
     id: ConversationId,
     member: &MemberRow,
@@ -173,13 +154,15 @@ fn changed<'a>(
     state.conversation(id).filter(|conversation| row::changed_after(conversation, member, cursor))
 }
 
-/// The groups in which the announced user is a member now, and since which record.
-pub(super) fn groups_of(members: &[(ConversationId, &MemberRow)]) -> impl Iterator<Item = (ConversationId, SeqId)> {
-    let groups = members.iter().filter(|(id, _)| matches!(id.name(), Some(ConversationName::Group(_))));
-    groups.filter_map(|(id, member)| {
-        let current = member.intervals.last().filter(|i| i.end.is_none())?;
-        Some((*id, current.join.max(member.visible_from)))
-    })
+/// Since which record the user of this row is a member, if it is of a group and he is one now.
+pub(super) fn seat_in(id: ConversationId, member: &MemberRow) -> Option<(ConversationId, SeqId)> {
+    let current = member.intervals.last().filter(|i| i.end.is_none() && is_group(id))?;
+    Some((id, current.join.max(member.visible_from)))
+}
+
+/// Only groups have seats.
+pub(super) fn is_group(id: ConversationId) -> bool {
+    matches!(id.name(), Some(ConversationName::Group(_)))
 }
 
 /// What of a conversation is unsealed and above a cursor.

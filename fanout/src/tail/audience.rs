@@ -6,6 +6,8 @@
 //! Below that index a seat may be there that should not (the gateway drops what is at or below the announcement's
 //! answer), and none is missing that would be needed above it.
 //!
+//! Who has no conversation on the shard need not be here: he comes with his first ([`super::whereabouts`]).
+//!
 //! 1:1s have no seats: both users are in the conversation's name. So a 1:1 that opens without a membership record
 //! needs no upkeep here, and most records cost two probes and nothing else.
 
@@ -40,7 +42,7 @@ pub(super) struct Audience {
 struct Announced {
     listeners: Listeners,
     /// Groups in which the user has a seat.
-    groups: Vec<ConversationId>,
+    groups: SmallVec<[ConversationId; 1]>,
 }
 
 impl Audience {
@@ -50,30 +52,28 @@ impl Audience {
     }
 
     /// Adds a connection. `groups` are the groups in which the user is a member as of the announcement, with the record
-    /// that began each membership; they count only if the user was not announced before: the seats of one who was are
-    /// kept by the tail, and what is applied already may be ahead of what his other connections have been sent.
+    /// that began each membership. Seats that he has stay as they are: they are kept by the tail, and what is applied already
+    /// may be ahead of what his other connections have been sent.
     pub fn announce(
         &mut self,
         listener: Listener,
         user: UserId,
         groups: impl Iterator<Item = (ConversationId, SeqId)>,
     ) {
-        match self.users.entry(user) {
-            Entry::Occupied(mut known) => {
-                add_to(&mut known.get_mut().listeners, listener);
-                for group in &known.get().groups {
-                    if let Some(seats) = self.groups.get_mut(group) {
-                        seats.listen(user, listener);
-                    }
+        let announced = self.users.entry(user).or_default();
+        let has_seats = !announced.groups.is_empty();
+        if add_to(&mut announced.listeners, listener) {
+            for group in &announced.groups {
+                if let Some(seats) = self.groups.get_mut(group) {
+                    seats.listen(user, listener);
                 }
             }
-            Entry::Vacant(new) => {
-                let announced = new.insert(Announced { listeners: SmallVec::from([listener]), groups: Vec::new() });
-                for (group, join) in groups {
-                    announced.groups.push(group);
-                    let seat = Seat { user, join, listeners: announced.listeners.clone() };
-                    self.groups.entry(group).or_default().add(seat);
-                }
+        }
+        for (group, join) in groups {
+            let seats = self.groups.entry(group).or_default();
+            if !(has_seats && seats.has(user)) {
+                seats.add(Seat { user, join, listeners: announced.listeners.clone() });
+                announced.groups.push(group);
             }
         }
     }
@@ -98,8 +98,9 @@ impl Audience {
         }
     }
 
-    /// Seats a user who may have a seat already. He was announced later then, and it begins too late for his other connections.
-    fn join_earlier(&mut self, group: ConversationId, user: UserId, seq: SeqId) {
+    /// Seats a user whom the record at `seq` made a member; called before that record is dispatched. If he has a seat he was
+    /// announced later, and it may begin too late for his other connections.
+    pub fn join_earlier(&mut self, group: ConversationId, user: UserId, seq: SeqId) {
         self.join(group, user, seq);
         if let Some(seats) = self.groups.get_mut(&group) {
             seats.begin(user, seq);
@@ -124,7 +125,7 @@ impl Audience {
         let Some(announced) = self.users.get_mut(&user) else { return };
         announced.listeners.retain(|listener| !is_gone(listener));
         if announced.listeners.is_empty() {
-            let groups = self.users.remove(&user).map_or_else(Vec::new, |a| a.groups);
+            let groups = self.users.remove(&user).map(|a| a.groups).unwrap_or_default();
             groups.into_iter().for_each(|group| self.remove_seat(group, user));
             return;
         }
@@ -135,11 +136,10 @@ impl Audience {
         }
     }
 
-    /// Seats a user whom the record at `seq` made a member; called before that record is dispatched.
+    /// Seats a user from `seq` on, unless he has a seat.
     pub fn join(&mut self, group: ConversationId, user: UserId, seq: SeqId) {
         let Some(announced) = self.users.get_mut(&user) else { return };
         let seats = self.groups.entry(group).or_default();
-        // A seat that is there already began here or later: this record was applied before the announcement.
         if !seats.has(user) {
             seats.add(Seat { user, join: seq, listeners: announced.listeners.clone() });
             announced.groups.push(group);

@@ -79,7 +79,8 @@ pub(super) async fn run(
                 }
             }
             Some(Next::Step(TailStep::Reset { floor })) => {
-                tracing::warn!(shard = %tail.shard.id(), %floor, "the tail was lost: connections announce anew");
+                tracing::warn!(shard = %tail.id, %floor, "the tail was lost: connections announce anew");
+                tail.whereabouts.gaps.open(tail.id);
                 announce_anew(&tail, floor, &sinks);
                 tail.note_dispatched(floor);
             }
@@ -92,6 +93,7 @@ pub(super) async fn run(
 }
 
 async fn dispatch(tail: &ShardTail, batch: &Arc<TailBatch>, sinks: &Sinks) {
+    tail.whereabouts.place(tail.id, &batch.applied.placed, &tail.hub);
     let is_heard = !tail.hub.lock().is_empty();
     let told_to_all = told_to_all(tail, batch, is_heard).await;
     let deliveries = tail.hub.lock().dispatch(batch, &told_to_all);
@@ -111,7 +113,7 @@ pub(super) fn hand_out(deliveries: Deliveries, sinks: &Sinks) {
 /// anew. Rare: an import ends with it.
 fn announce_anew(tail: &ShardTail, index: LogIndex, sinks: &Sinks) {
     tail.hub.lock().reset();
-    sinks.each(|sink| sink.reset(tail.shard.id(), index));
+    sinks.each(|sink| sink.reset(tail.id, index));
 }
 
 /// For each of an entry's cursors, whether the other members are told of it. The rows were in memory when the entry was applied
@@ -125,7 +127,7 @@ pub(super) async fn told_to_all(tail: &ShardTail, batch: &TailBatch, is_heard: b
     match tail.shard.look(|state, _| told(state)).await {
         Ok(told) => told,
         Err(error) => {
-            tracing::warn!(shard = %tail.shard.id(), %error, "receipts are told to their own devices only");
+            tracing::warn!(shard = %tail.id, %error, "receipts are told to their own devices only");
             smallvec![false; cursors.len()]
         }
     }

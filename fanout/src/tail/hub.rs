@@ -147,7 +147,7 @@ impl Hub {
     fn dispatch_record(&mut self, position: u32, record: &CommittedRecord, out: &mut Out) {
         let head = &record.head;
         let change = membership(record).unwrap_or_default();
-        change.joined.iter().for_each(|&user| self.audience.join(head.conversation, user, head.seq));
+        change.joined.iter().for_each(|&user| self.audience.join_earlier(head.conversation, user, head.seq));
         let changed = changed_by(head.kind, record.body(&out.batch.payload));
         let seen = changed.unwrap_or(head.seq);
         let lists = self.audience.each(head.conversation, seen, |l| out.record(position, false, l));

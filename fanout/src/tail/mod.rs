@@ -18,13 +18,17 @@ mod attach;
 mod audience;
 mod crowd;
 mod dispatcher;
+mod gaps;
 mod hub;
+mod marks;
 #[cfg(test)]
 mod model;
 mod presence;
 mod resume;
 mod seats;
+mod unchanged;
 mod watches;
+mod whereabouts;
 
 pub use audience::Listener;
 pub use crowd::Crowd;
@@ -33,9 +37,11 @@ pub use presence::{Device, DeviceClass, Presence, Presences, Standing};
 pub use resume::Resume;
 pub use watches::Watches;
 
-use attach::{Fence, announce_unchanged, warm_up};
+use attach::{Fence, warm_up};
 use dispatcher::Sinks;
+use marks::Lanes;
 use resume::Joining;
+use whereabouts::Whereabouts;
 
 /// A gateway process, as a shard's hub knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -150,7 +156,9 @@ pub enum Hint {
 
 /// The tails of all shards of this node.
 pub struct Tails {
+    /// Ascending.
     tails: Vec<Arc<ShardTail>>,
+    whereabouts: Arc<Whereabouts>,
     sinks: Arc<Sinks>,
     /// Where cursors go that connections at other nodes are to hear of.
     others: OnceLock<mpsc::Sender<CursorMoved>>,
@@ -158,7 +166,7 @@ pub struct Tails {
     clock: Arc<dyn Clock>,
     limits: Arc<Limits>,
     stop: watch::Sender<bool>,
-    dispatchers: Mutex<Vec<JoinHandle<()>>>,
+    tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
 /// One shard, and who follows it.
@@ -166,7 +174,9 @@ pub struct Tails {
 /// The hub is locked inside the shard's read lock (an announcement), never the other way round: the two would wait for
 /// each other.
 struct ShardTail {
+    id: ShardId,
     shard: Arc<Shard>,
+    whereabouts: Arc<Whereabouts>,
     hub: Mutex<Hub>,
     /// The last entry that was handed out, whoever heard of it.
     dispatched: AtomicU64,
@@ -182,24 +192,36 @@ const JOINING_MAX: usize = 4;
 const PASSED_MAX: usize = 1 << 14;
 
 impl Tails {
-    /// Starts one dispatcher per shard.
+    /// Starts one dispatcher per shard, and the survey of who has conversations where.
     pub fn start(sequencer: Arc<Sequencer>, limits: Arc<Limits>) -> Arc<Tails> {
-        let (stop, stopped) = watch::channel(false);
-        let sinks = Arc::new(Sinks::default());
-        let (mut tails, mut dispatchers) = (Vec::new(), Vec::new());
+        let (stop, mut stopped) = watch::channel(false);
+        let (sinks, whereabouts) = (Arc::new(Sinks::default()), Arc::new(Whereabouts::new()));
+        let (mut tails, mut tasks) = (Vec::new(), Vec::new());
         for shard in sequencer.shards() {
-            let ((joining, joins), from) = (mpsc::channel(JOINING_MAX), shard.applied());
-            let (hub, dispatched) = (Mutex::new(Hub::new(shard.id())), AtomicU64::new(from.0));
-            let tail = Arc::new(ShardTail { shard: Arc::clone(shard), hub, dispatched, joining });
+            let ((joining, joins), id, from) = (mpsc::channel(JOINING_MAX), shard.id(), shard.applied());
+            whereabouts.gaps.open(id);
+            let (hub, dispatched, whereabouts) = (Mutex::new(Hub::new(id)), from.0.into(), Arc::clone(&whereabouts));
+            let tail = Arc::new(ShardTail { id, shard: Arc::clone(shard), whereabouts, hub, dispatched, joining });
             let dispatcher =
                 dispatcher::run(Arc::clone(&tail), shard.tail(from), joins, Arc::clone(&sinks), stopped.clone());
-            dispatchers.push(tokio::spawn(dispatcher));
+            tasks.push(tokio::spawn(dispatcher));
             tails.push(tail);
         }
-        let dispatchers = Mutex::new(dispatchers);
         let clock = sequencer.clock();
-        let (others, presences) = (OnceLock::new(), Presences::begin(clock.now()));
-        Arc::new(Tails { tails, sinks, others, presences, clock, limits, stop, dispatchers })
+        let surveys = gaps::survey_all(sequencer, Arc::clone(&whereabouts));
+        tasks.push(tokio::spawn(async move {
+            tokio::select! {
+                () = surveys => {}
+                _ = stopped.wait_for(|stop| *stop) => {}
+            }
+        }));
+        let (others, presences, tasks) = (OnceLock::new(), Presences::begin(clock.now()), Mutex::new(tasks));
+        Arc::new(Tails { tails, whereabouts, sinks, others, presences, clock, limits, stop, tasks })
+    }
+
+    /// Whether it is known of every shard who has no conversation there. Until then announcements cost more.
+    pub fn is_surveyed(&self) -> bool {
+        self.whereabouts.gaps.lanes() == Lanes::default()
     }
 
     /// Registers a gateway; deliveries to it begin with its first announcement.
@@ -210,6 +232,7 @@ impl Tails {
     /// Forgets a gateway, and every connection that it has announced.
     pub fn unregister(&self, gateway: GatewayId) {
         self.sinks.remove(gateway);
+        self.whereabouts.forget(gateway);
         self.tails.iter().for_each(|tail| tail.hub.lock().forget(gateway));
         self.presences.forget(gateway, self.clock.now());
     }
@@ -240,7 +263,7 @@ impl Tails {
 
     /// Of each shard the last entry that was handed out: whoever is announced has everything up to there, or will have it with his answer.
     pub fn dispatched(&self) -> Vec<(ShardId, LogIndex)> {
-        self.tails.iter().map(|tail| (tail.shard.id(), tail.dispatched())).collect()
+        self.tails.iter().map(|tail| (tail.id, tail.dispatched())).collect()
     }
 
     /// Announces a connection on one shard and reads what it missed. From here on the gateway may get deliveries for
@@ -262,18 +285,12 @@ impl Tails {
         Err(Fault::later(Code::Timeout, "the tail was cut meanwhile: announce again", Duration::from_millis(1)))
     }
 
-    /// The same for a device that has missed nothing, if that can be said without waiting; `None`: nothing is done.
-    pub fn announce_now(&self, shard: ShardId, announcement: Announcement) -> Option<Attachment> {
-        let tail = self.tail(shard)?;
-        let answer = tail.shard.look_in_memory(|state, _| announce_unchanged(shard, state, &tail.hub, announcement));
-        answer.flatten()
-    }
-
     /// Forgets a connection on all shards. Called when none of its announcements is under way any more: one that takes
     /// effect later would stay.
     pub fn detach(&self, gateway: GatewayId, connection: ConnectionId, user: UserId) {
         // A gateway that has lost its link may have announced the same connection over the next one.
         let listener = Listener { gateway, connection };
+        self.whereabouts.detach(listener, user);
         self.tails.iter().for_each(|tail| tail.hub.lock().detach(listener, user));
         self.presences.go(user, gateway, connection, self.clock.now());
     }
@@ -303,19 +320,19 @@ impl Tails {
         }
     }
 
-    /// Stops the dispatchers.
+    /// Stops what runs.
     pub async fn shutdown(&self) {
         self.stop.send_replace(true);
-        let dispatchers = std::mem::take(&mut *self.dispatchers.lock());
-        for dispatcher in dispatchers {
-            if let Err(error) = dispatcher.await {
-                tracing::error!(%error, "a tail dispatcher ended badly");
+        let tasks = std::mem::take(&mut *self.tasks.lock());
+        for task in tasks {
+            if let Err(error) = task.await {
+                tracing::error!(%error, "a task of the tails ended badly");
             }
         }
     }
 
     fn tail(&self, shard: ShardId) -> Option<&Arc<ShardTail>> {
-        self.tails.iter().find(|tail| tail.shard.id() == shard)
+        self.tails.binary_search_by_key(&shard, |tail| tail.id).ok().map(|slot| &self.tails[slot])
     }
 }
 
@@ -334,7 +351,7 @@ impl ShardTail {
         }
         let reached = self.shard.wait_for(limit, |state| (state.applied() >= cursor).then_some(())).await;
         reached.ok_or_else(|| {
-            let what = format!("shard {} is behind the cursor {cursor}", self.shard.id());
+            let what = format!("shard {} is behind the cursor {cursor}", self.id);
             Fault::later(Code::Timeout, what, CATCH_UP_WAIT)
         })
     }

@@ -9,7 +9,7 @@
 //! What always holds: its audience begins as it was at `after`, which is that of applied state with every membership record since then
 //! taken back; so who left meanwhile hears of it, and who joined is seated when the tail says so. It is put among the others between two
 //! entries: everybody is given what concerns him once and in order. Where the tail has lost something, or has not come so far, the gateway is
-//! told that it has missed it, and its connections announce themselves.
+//! told that it has missed it, and its connections announce themselves. Who is nowhere on the shard has missed nothing there, and only waits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,27 +19,24 @@ use sequencer::state::Look;
 use sequencer::{TailBatch, TailStep};
 use tokio::sync::oneshot;
 
-use super::attach::groups_of;
+use super::attach::{is_group, seat_in};
 use super::dispatcher::{Sinks, hand_out, told_to_all};
-use super::{GatewayId, Hub, Listener, ShardTail, Tails};
+use super::{GatewayId, Hub, Lanes, Listener, ShardTail, Tails};
 
 /// Users looked at together: apply waits meanwhile.
 const USERS_AT_ONCE: usize = 64;
+/// Connections that are taken over before others have a turn: a tenth of a millisecond.
+const TAKEN_IN_A_TURN: usize = 256;
 /// When who led is gone, replicas learn only from the next leader how far the log is committed. Connections that announced themselves
 /// would wait for the same.
 const RESUME_WAIT: Duration = Duration::from_secs(3);
 
-/// Connections that have their answers on a shard, and how far their gateway has passed the shard on to them.
+/// Connections that were in the audiences of another node.
 #[derive(Clone, Debug)]
 pub struct Resume {
-    /// The shard.
-    pub shard: ShardId,
-    /// The gateway, as it is registered here.
-    pub gateway: GatewayId,
-    /// They have everything up to here.
-    pub after: LogIndex,
-    /// Who they are.
-    pub connections: Arc<[(ConnectionId, UserId)]>,
+    gateway: GatewayId,
+    /// Each with the shards on which its user is nowhere.
+    connections: Arc<[(ConnectionId, UserId, Lanes)]>,
 }
 
 impl Resume {
@@ -61,14 +58,30 @@ pub(super) struct Joining {
 struct Missed(LogIndex);
 
 impl Tails {
-    /// Puts connections into the audience that were in it elsewhere. Returns the entry up to which they have everything, or have been
-    /// told by a reset that they missed it; what follows is delivered as to all others.
-    pub async fn resume(&self, resume: Resume) -> LogIndex {
-        let Some(tail) = self.tail(resume.shard) else { return LogIndex(0) };
-        match tail.resume(&resume, &self.sinks).await {
+    /// Takes connections of a gateway that were in the audiences of another node; [`Tails::resume`] follows for each shard.
+    pub async fn take_over(&self, gateway: GatewayId, connections: &[(ConnectionId, UserId)]) -> Resume {
+        let wait =
+            |&(connection, user)| (connection, user, self.whereabouts.wait(Listener { gateway, connection }, user));
+        let mut taken = Vec::with_capacity(connections.len());
+        for some in connections.chunks(TAKEN_IN_A_TURN) {
+            taken.extend(some.iter().map(wait));
+            tokio::task::yield_now().await;
+        }
+        if !self.sinks.has(gateway) {
+            // It has gone meanwhile, and they would stay.
+            self.unregister(gateway);
+        }
+        Resume { gateway, connections: taken.into() }
+    }
+
+    /// Puts them into the audience of a shard of which they have everything up to `after`. Returns the entry up to which they have
+    /// everything then, or have been told by a reset that they missed it; what follows is delivered as to all others.
+    pub async fn resume(&self, resume: &Resume, shard: ShardId, after: LogIndex) -> LogIndex {
+        let Some(tail) = self.tail(shard) else { return LogIndex(0) };
+        match tail.resume(resume, after, &self.sinks).await {
             Ok(upto) => upto,
             Err(Missed(floor)) => {
-                self.sinks.with(resume.gateway, |sink| sink.reset(resume.shard, floor));
+                self.sinks.with(resume.gateway, |sink| sink.reset(shard, floor));
                 floor
             }
         }
@@ -76,12 +89,12 @@ impl Tails {
 }
 
 impl ShardTail {
-    async fn resume(&self, resume: &Resume, sinks: &Sinks) -> Result<LogIndex, Missed> {
+    async fn resume(&self, resume: &Resume, after: LogIndex, sinks: &Sinks) -> Result<LogIndex, Missed> {
         let missed = || Missed(self.shard.applied());
-        self.catch_up(resume.after, RESUME_WAIT).await.map_err(|_| missed())?;
-        let hub = self.audience_at(resume).await.ok_or_else(missed)?;
+        self.catch_up(after, RESUME_WAIT).await.map_err(|_| missed())?;
+        let hub = self.audience_at(resume, after).await.ok_or_else(missed)?;
         let (done, joined) = oneshot::channel();
-        let mut joining = Joining { gateway: resume.gateway, hub, upto: resume.after, done };
+        let mut joining = Joining { gateway: resume.gateway, hub, upto: after, done };
         // Nearly all of it here, for the others wait while the dispatcher does the rest.
         joining.catch_up(self, self.dispatched(), sinks).await?;
         self.joining.send(joining).await.map_err(|_| missed())?;
@@ -89,17 +102,19 @@ impl ShardTail {
     }
 
     /// Who was to hear what after an entry that is applied; `None` if that cannot be told any more.
-    async fn audience_at(&self, resume: &Resume) -> Option<Hub> {
-        let (mut hub, mut seen) = (Hub::new(self.shard.id()), resume.after);
-        for connections in resume.connections.chunks(USERS_AT_ONCE) {
-            let looked = self.shard.look(|state, _| (groups_of_all(state, connections), state.applied())).await;
-            let (groups, applied) = looked.ok()?;
+    async fn audience_at(&self, resume: &Resume, after: LogIndex) -> Option<Hub> {
+        let here: Vec<_> = resume.connections.iter().filter(|(.., nowhere)| !nowhere.has(self.id)).collect();
+        let (mut hub, mut seen) = (Hub::new(self.id), after);
+        for connections in here.chunks(USERS_AT_ONCE) {
+            let seats = |state: &Look<'_>| connections.iter().map(|(_, user, _)| seats_of(state, *user)).collect();
+            let (seats, applied): (Vec<_>, _) =
+                self.shard.look(|state, _| (seats(state), state.applied())).await.ok()?;
             seen = seen.max(applied);
-            for (&(connection, user), groups) in connections.iter().zip(groups) {
-                hub.announce(Listener { gateway: resume.gateway, connection }, user, groups.into_iter());
+            for (&&(connection, user, _), seats) in connections.iter().zip(seats) {
+                hub.announce(Listener { gateway: resume.gateway, connection }, user, seats.into_iter());
             }
         }
-        let since = self.entries_between(resume.after, seen).await?;
+        let since = self.entries_between(after, seen).await?;
         since.iter().rev().for_each(|entry| hub.take_back(entry));
         Some(hub)
     }
@@ -116,10 +131,10 @@ impl ShardTail {
     }
 }
 
-type Groups = Vec<(ConversationId, SeqId)>;
-
-fn groups_of_all(state: &Look<'_>, connections: &[(ConnectionId, UserId)]) -> Vec<Groups> {
-    connections.iter().map(|(_, user)| groups_of(&state.conversations_of(*user)).collect()).collect()
+/// The groups in which a user is a member, and since which record.
+pub(super) fn seats_of(state: &Look<'_>, user: UserId) -> Vec<(ConversationId, SeqId)> {
+    let groups = state.places_of(user).into_iter().filter(|id| is_group(*id));
+    groups.filter_map(|id| seat_in(id, state.member(id, user)?)).collect()
 }
 
 impl Joining {

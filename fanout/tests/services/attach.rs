@@ -75,14 +75,13 @@ async fn who_has_missed_nothing_is_answered_at_once_and_hears_what_follows() {
     world.attach(ben, connection).await;
     world.tails.detach(GATEWAY, connection, ben);
     let shard = world.sequencer.shard_of(direct);
-    let announcement = |cursor| Announcement { gateway: GATEWAY, connection, user: ben, cursor, bodies: true };
-    let announce = |cursor: LogIndex| world.tails.announce_now(shard.id(), announcement(cursor));
-    assert!(announce(LogIndex(0)).is_none() && announce(LogIndex(1)).is_none(), "there is something to tell");
-    assert!(announce(LogIndex(1 << 40)).is_none(), "this replica is behind");
-    let stranger = Announcement { user: UserId(u64::MAX), ..announcement(LogIndex(0)) };
-    assert!(world.tails.announce_now(shard.id(), stranger).is_some(), "who is nowhere has missed nothing");
-    let answer = eventually(|| announce(shard.applied())).await;
-    assert!(answer.rows.is_empty() && answer.records.is_empty());
+    let is_answered = |user, cursor| !world.attach_unchanged(user, connection, &[(shard.id(), cursor)]).is_empty();
+    assert!(!is_answered(ben, LogIndex(0)) && !is_answered(ben, LogIndex(1)), "there is something to tell");
+    assert!(!is_answered(ben, LogIndex(1 << 40)), "this replica is behind");
+    eventually(|| world.tails.is_surveyed().then_some(())).await;
+    assert!(is_answered(UserId(u64::MAX), LogIndex(0)), "who is nowhere has missed nothing");
+    assert!(!is_answered(UserId(u64::MAX), LogIndex(1 << 40)), "unless this replica is behind");
+    eventually(|| is_answered(ben, shard.applied()).then_some(())).await;
     let next = world.say(ann, direct, "news").await;
     eventually(|| world.sink.of(connection).contains(&(direct, next)).then_some(())).await;
     world.tails.shutdown().await;
@@ -144,15 +143,43 @@ async fn after_a_start_files_are_read_for_a_users_first_attach_and_not_for_the_n
     world.seal().await;
     let world = world.restarted().await;
     let shard = world.sequencer.shard_of(group);
-    let is_answered_at_once = |cursor| {
-        let connection = world.connection();
-        let announcement = Announcement { gateway: GATEWAY, connection, user: ben, cursor, bodies: true };
-        world.tails.announce_now(shard.id(), announcement).is_some()
-    };
+    let is_answered_at_once =
+        |cursor| !world.attach_unchanged(ben, world.connection(), &[(shard.id(), cursor)]).is_empty();
     let cursor = shard.applied();
     assert!(!is_answered_at_once(cursor));
     world.attach(ben, world.connection()).await;
     assert!(is_answered_at_once(cursor));
     world.say(ann, group, "news").await;
     assert!(!is_answered_at_once(cursor));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_start_it_is_found_out_where_users_are_nowhere_and_they_hear_what_begins_there() {
+    let world = World::new().await;
+    let [ann, ben, cam] = world.users(["ann", "ben", "cam"]).await;
+    let sealed = world.group(ann, &[ben]).await;
+    world.seal().await;
+    let unsealed = world.group(ann, &[cam]).await;
+    let world = world.restarted().await;
+    eventually(|| world.tails.is_surveyed().then_some(())).await;
+    let nothing: Vec<_> = world.sequencer.shards().iter().map(|shard| (shard.id(), LogIndex(0))).collect();
+    for (user, group) in [(cam, unsealed), (ben, sealed)] {
+        let connection = world.connection();
+        let answered = world.attach_unchanged(user, connection, &nothing);
+        let there = world.sequencer.shard_of(group).id();
+        assert!(
+            answered.len() == nothing.len() - 1 && !answered.contains(&there),
+            "{answered:?}, and he is on {there}"
+        );
+        let elsewhere = loop {
+            let group = world.group(ann, &[user]).await;
+            if world.sequencer.shard_of(group).id() != there {
+                break group;
+            }
+        };
+        let first = world.say(ann, elsewhere, "welcome").await;
+        eventually(|| world.sink.of(connection).contains(&(elsewhere, first)).then_some(())).await;
+        assert!(world.sink.of(connection).contains(&(elsewhere, SeqId(1))));
+    }
+    world.tails.shutdown().await;
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fanout::service::{Outgoing, SendOutcome, Services};
-use fanout::tail::{Announcement, Attachment, Delivery, GatewayId, Hint, TailSink, Tails};
+use fanout::tail::{Announcement, Attachment, Delivery, GatewayId, Hint, Listener, TailSink, Tails};
 use fanout::{Extras, Limits, Quote, extras};
 use logstore::id::*;
 use logstore::{Journal, JournalOptions, RecordKind};
@@ -221,6 +221,18 @@ impl World {
             attachments.push(attachment);
         }
         attachments
+    }
+
+    /// The same at once; gives the shards that have answered.
+    pub fn attach_unchanged(
+        &self,
+        user: UserId,
+        connection: ConnectionId,
+        cursors: &[(ShardId, LogIndex)],
+    ) -> Vec<ShardId> {
+        let answers = self.tails.announce_to_all(Listener { gateway: GATEWAY, connection }, user, cursors);
+        self.sink.fences.lock().extend(answers.iter().map(|(shard, as_of)| ((connection, *shard), *as_of)));
+        answers.into_iter().map(|(shard, _)| shard).collect()
     }
 }
 

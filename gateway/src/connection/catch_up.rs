@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use fanout::give_way;
-use fanout::tail::Announcement;
+use fanout::tail::{Announcement, Listener};
 use futures::{FutureExt, StreamExt};
 use metrics::counter;
 use tokio::sync::SemaphorePermit;
 
-use super::feed::Wish;
+use super::feed::{Feed, Wish};
 use super::{Connection, SignedIn};
 use crate::core::{Missed, Unannounced};
 use crate::session::Gateway;
@@ -37,7 +37,7 @@ pub async fn run(gateway: Arc<Gateway>, connection: Arc<Connection>) {
         if slots.is_empty() {
             return;
         }
-        futures::stream::iter(slots)
+        futures::stream::iter(with_news(&gateway, &follower, slots).await)
             .for_each_concurrent(ANSWERS_AT_ONCE, |slot| catch_up(&gateway, &follower, slot))
             .await;
     }
@@ -59,6 +59,19 @@ impl Follower<'_> {
             false => gateway.place_to_attach().await,
         }
     }
+}
+
+/// Announces the connection on all these shards at once. Where it has missed nothing it is caught up by that; the others are returned.
+async fn with_news(gateway: &Gateway, follower: &Follower<'_>, slots: Vec<usize>) -> Vec<usize> {
+    let (connection, _place) = (follower.connection, follower.place(gateway).await);
+    let announce = |feed: &mut Feed| slots.iter().filter_map(|slot| feed.announce(*slot)).collect();
+    let wishes: Vec<Wish> = connection.update(|s| s.feed.as_deref_mut().map(announce)).flatten().unwrap_or_default();
+    let listener = Listener { gateway: gateway.id(), connection: connection.id() };
+    let cursors = wishes.iter().map(|wish| (wish.shard, wish.taken)).collect();
+    let unchanged = gateway.core().announce_to_all(listener, follower.who.user, cursors).await;
+    counter!("skein_attaches_total").increment(unchanged.len() as u64);
+    let others = connection.update(|s| s.feed.as_mut().map(|feed| feed.unchanged(&wishes, &unchanged, &mut s.out)));
+    others.flatten().unwrap_or_default()
 }
 
 /// One shard, one round. Whatever fails leaves the shard wanted, for the next round.
@@ -151,7 +164,7 @@ type Place<'a> = Option<SemaphorePermit<'a>>;
 async fn piece<T>(
     connection: &Connection,
     place: &mut Place<'_>,
-    write: impl FnOnce(&mut super::feed::Feed, &mut bytes::BytesMut) -> Option<T>,
+    write: impl FnOnce(&mut Feed, &mut bytes::BytesMut) -> Option<T>,
 ) -> Option<T> {
     if connection.room().now_or_never().is_none() {
         *place = None;

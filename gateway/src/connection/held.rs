@@ -17,8 +17,8 @@ pub(super) struct Held {
     pub(super) entries: Vec<HeldEntry>,
     /// Counted against the connection's bound.
     pub(super) bytes: usize,
-    /// Something did not fit: nothing is held any more.
-    pub(super) overflown: bool,
+    /// Nothing is held any more: something did not fit, or the answer is overtaken.
+    pub(super) is_given_up: bool,
 }
 
 /// An entry's records for one connection.
@@ -37,7 +37,7 @@ impl Held {
         bytes: &[u8],
         room: usize,
     ) {
-        if self.overflown {
+        if self.is_given_up {
             return;
         }
         let length: usize = spots.clone().map(|spot| (spot.end - spot.start) as usize + size_of::<Spot>()).sum();
@@ -50,7 +50,7 @@ impl Held {
 
     /// Holds nothing any more: the shard is announced again when its answer has come.
     pub(super) fn give_up(&mut self) {
-        *self = Held { overflown: true, ..Held::default() };
+        *self = Held { is_given_up: true, ..Held::default() };
     }
 }
 

@@ -7,14 +7,14 @@ use fanout::Limits;
 use fanout::hook::Hooks;
 use fanout::issuers::Issuers;
 use fanout::service::{Done, Outgoing, Services};
-use fanout::tail::{Announcement, Device, Tails};
+use fanout::tail::{Announcement, Device, Listener, Tails};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use logstore::id::{ConnectionId, HistoryId, ShardId, TimeMs, UserId};
 use sequencer::{Clock, Sequencer};
 
 use super::exports::Exports;
-use super::{Answer, Core, Missed, Unannounced};
+use super::{Answer, Core, Missed, Positions, Unannounced};
 use crate::about::About;
 use crate::auth::Admission;
 use crate::config::Deletion;
@@ -155,6 +155,10 @@ impl Core for LocalCore {
         if operation::are_counted(&self.limits) {
             tokio::spawn(operation::make_room(self, user));
         }
+    }
+
+    fn announce_to_all(&self, listener: Listener, user: UserId, cursors: Positions) -> BoxFuture<'_, Positions> {
+        std::future::ready(self.tails.announce_to_all(listener, user, &cursors)).boxed()
     }
 
     fn announce(&self, shard: ShardId, announcement: Announcement) -> BoxFuture<'_, Result<Missed, Unannounced>> {

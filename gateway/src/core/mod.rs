@@ -15,9 +15,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use fanout::Fault;
 use fanout::service::{Done, Outgoing};
-use fanout::tail::{Announcement, Device};
+use fanout::tail::{Announcement, Device, Listener};
 use futures::future::BoxFuture;
-use logstore::id::{ConnectionId, HistoryId, ShardId, UserId};
+use logstore::id::{ConnectionId, HistoryId, LogIndex, ShardId, UserId};
 
 use crate::connection::{Caller, Connection};
 use crate::session::Gateway;
@@ -29,6 +29,9 @@ pub(crate) use remote::{Followed, RemoteCore};
 
 /// The body of an answer, or why there is none.
 pub type Answer = Result<Bytes, Fault>;
+
+/// An entry of each of some shards, ascending.
+pub type Positions = Vec<(ShardId, LogIndex)>;
 
 /// Why an announcement was not answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,6 +78,10 @@ pub trait Core: Send + Sync + 'static {
 
     /// A device is connected from now on, until it is detached.
     fn here(self: Arc<Self>, user: UserId, device: Arc<Device>);
+
+    /// Announces a connection on the shards of its cursors. Gives those on which it has missed nothing, each with the entry as of which that
+    /// is so; nothing is known of the others.
+    fn announce_to_all(&self, listener: Listener, user: UserId, cursors: Positions) -> BoxFuture<'_, Positions>;
 
     /// Announces a connection on one shard, and reads what it missed there.
     fn announce(&self, shard: ShardId, announcement: Announcement) -> BoxFuture<'_, Result<Missed, Unannounced>>;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use fanout::Code;
 use fanout::service::{Done, Outgoing};
-use fanout::tail::{Announcement, Device};
+use fanout::tail::{Announcement, Device, Listener};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use logstore::id::{ConnectionId, HistoryId, NodeId, ShardId, UserId};
@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::routes::Routes;
-use super::{Answer, Core, Missed, Unannounced, watches};
+use super::{Answer, Core, Missed, Positions, Unannounced, watches};
 use crate::auth::ToldKeys;
 use crate::connection::{Attention, Caller, Connection};
 use crate::link::{self, Greeted, Line, Live, Over, Passed, Sender, Unanswered};
@@ -277,6 +277,14 @@ impl Core for RemoteCore {
         if let Some(line) = self.line_now() {
             line.here(user, &device, self.proof(device.connection));
         }
+    }
+
+    fn announce_to_all(&self, listener: Listener, user: UserId, cursors: Positions) -> BoxFuture<'_, Positions> {
+        async move {
+            let (Some(line), connection) = (self.line_now(), listener.connection) else { return Vec::new() };
+            line.announce_to_all(connection, user, cursors, self.proof(connection)).await.unwrap_or_default()
+        }
+        .boxed()
     }
 
     fn announce(&self, shard: ShardId, announcement: Announcement) -> BoxFuture<'_, Result<Missed, Unannounced>> {

@@ -29,7 +29,7 @@ use super::way::{Unanswered, Way};
 use super::{BATCH_BYTES, CONNECT_LIMIT, HELLO, LINK_KEY, LIVE, MESSAGE_BYTES_MAX, READS, SENDS, entry, load, port};
 use crate::auth::{PASS_BYTES, PublicKeys};
 use crate::connection::{Caller, Connection};
-use crate::core::{Answer, Missed};
+use crate::core::{Answer, Missed, Positions};
 use crate::session::{Gateway, Role};
 use crate::wire::convert as wire;
 use crate::wire::operation::Operation;
@@ -246,6 +246,22 @@ impl Line {
         self.sends.ask(question::What::Send(send), Box::new(reply));
     }
 
+    /// Announces a connection on many shards; `None`: that was refused, as it is by a core of an older version, or not answered.
+    pub(crate) async fn announce_to_all(
+        &self,
+        connection: ConnectionId,
+        user: UserId,
+        cursors: Positions,
+        proof: Bytes,
+    ) -> Option<Positions> {
+        let cursors = convert::positions(cursors);
+        let announce = proto::AnnounceToAll { connection: connection.0, user: user.0, cursors, proof };
+        match self.reads.question(question::What::AnnounceToAll(announce)).await.ok()? {
+            answer::What::Unchanged(unchanged) => convert::entries(unchanged.as_of).ok(),
+            _ => None,
+        }
+    }
+
     /// Announces a connection; `None`: the replica is behind.
     pub(crate) async fn announce(
         &self,
@@ -271,7 +287,7 @@ impl Line {
 
     /// Has connections of `gateway` go on where everything was `passed` on to them; what the core tells says when they have arrived.
     pub(crate) fn resume(&self, gateway: &Gateway, connections: Vec<(ConnectionId, UserId)>, passed: &mut Passed) {
-        let positions: Vec<_> = passed.positions().map(|(shard, index)| convert::position(shard, index)).collect();
+        let positions = convert::positions(passed.positions());
         let parts = connections.chunks(Resume::TOGETHER);
         let count = parts.len();
         for part in parts {

@@ -53,6 +53,16 @@ pub(super) fn entry(position: proto::Position) -> Read<(ShardId, LogIndex)> {
     Ok((shard(position.shard)?, LogIndex(position.index)))
 }
 
+/// Entries of some shards.
+pub(super) fn positions(entries: impl IntoIterator<Item = (ShardId, LogIndex)>) -> Vec<proto::Position> {
+    entries.into_iter().map(|(shard, index)| position(shard, index)).collect()
+}
+
+/// The same, read.
+pub(super) fn entries(positions: Vec<proto::Position>) -> Read<Vec<(ShardId, LogIndex)>> {
+    positions.into_iter().map(entry).collect()
+}
+
 /// Connections that go on at another core, each with a pass.
 pub(super) fn resume(
     connections: &[(ConnectionId, UserId)],
@@ -76,7 +86,7 @@ pub(super) fn resumed(resume: proto::Resume) -> Read<Resumed> {
         return Err(Malformed("connections that resume"));
     }
     let connections = resume.connections.into_iter().map(ConnectionId).zip(resume.users.into_iter().map(UserId));
-    Ok((resume.positions.into_iter().map(entry).collect::<Read<_>>()?, connections.collect()))
+    Ok((entries(resume.positions)?, connections.collect()))
 }
 
 /// What is sent.

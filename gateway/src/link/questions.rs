@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fanout::service::{Outgoing, SendOutcome, check_message};
-use fanout::tail::{Announcement, Hint, Resume, TailSink};
+use fanout::tail::{Announcement, Hint, Listener, TailSink};
 use fanout::{Code, Fault};
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
-use logstore::id::{ConnectionId, LogIndex, ShardId, UserId};
+use logstore::id::{ConnectionId, LogIndex, UserId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::convert::{self, Malformed};
@@ -56,6 +56,7 @@ impl Asking {
             Some(question::What::Send(send)) => one(self.send(send)?),
             Some(question::What::Ask(ask)) => one(self.ask(ask)),
             Some(question::What::Announce(announce)) => self.announce(&announce)?,
+            Some(question::What::AnnounceToAll(announce)) => one(ready(self.announce_to_all(announce)?).boxed()),
             Some(question::What::Detach(gone)) => {
                 self.served.core.tails.detach(self.followed.id(), ConnectionId(gone.connection), UserId(gone.user));
                 nothing()
@@ -168,15 +169,28 @@ impl Asking {
             let others: Vec<ConnectionId> = others.into_iter().map(|(connection, _)| connection).collect();
             self.followed.hint(&Hint::Leave(unproved()), &others);
         }
-        let connections: Arc<[(ConnectionId, UserId)]> = connections.into();
-        for (shard, after) in positions {
-            let (core, followed, connections) = (self.served.core.clone(), self.followed.clone(), connections.clone());
-            tokio::spawn(async move {
-                let resume = Resume { shard, gateway: followed.id(), after, connections };
-                followed.resumed(shard, core.tails.resume(resume).await);
-            });
-        }
+        let (core, followed) = (self.served.core.clone(), self.followed.clone());
+        tokio::spawn(async move {
+            let resume = core.tails.take_over(followed.id(), &connections).await;
+            for (shard, after) in positions {
+                let (core, followed, resume) = (core.clone(), followed.clone(), resume.clone());
+                tokio::spawn(async move { followed.resumed(shard, core.tails.resume(&resume, shard, after).await) });
+            }
+        });
         Ok(())
+    }
+
+    /// Who has missed nothing, as most after a moment without a network, needs no task and no room.
+    fn announce_to_all(&self, announce: proto::AnnounceToAll) -> Result<answer::What, Malformed> {
+        let (connection, user) = (ConnectionId(announce.connection), UserId(announce.user));
+        let cursors = convert::entries(announce.cursors)?;
+        if let Err(fault) = self.prove(user, &announce.proof, IS_TOLD) {
+            return Ok(refused(&fault));
+        }
+        let (core, listener) = (&self.served.core, Listener { gateway: self.followed.id(), connection });
+        let as_of = convert::positions(core.tails.announce_to_all(listener, user, &cursors));
+        take_back_if_over(core, &self.followed, connection, user);
+        Ok(answer::What::Unchanged(proto::Unchanged { as_of }))
     }
 
     fn announce(&self, announce: &proto::Announce) -> Result<Whats, Malformed> {
@@ -191,9 +205,6 @@ impl Asking {
             cursor: LogIndex(announce.cursor),
             bodies: announce.bodies,
         };
-        if let Some(answer) = self.announce_now(shard, announcement) {
-            return Ok(ready((answer, None)).boxed());
-        }
         let (core, followed, attaching) = (self.served.core.clone(), self.followed.clone(), self.attaching.clone());
         // Seen through to its end, whatever becomes of the gateway: what is announced has to be taken back.
         let announcing = tokio::spawn(async move {
@@ -209,13 +220,6 @@ impl Asking {
         });
         let failed = || (vec![refused(&Fault::new(Code::Internal, "an announcement failed"))], None);
         Ok(announcing.map(move |answered| answered.unwrap_or_else(|_| failed())).boxed())
-    }
-
-    /// Who has missed nothing, as most after a moment without a network, needs no task and no room.
-    fn announce_now(&self, shard: ShardId, announcement: Announcement) -> Option<Vec<answer::What>> {
-        let attachment = self.served.core.tails.announce_now(shard, announcement)?;
-        take_back_if_over(&self.served.core, &self.followed, announcement.connection, announcement.user);
-        Some(attached(attachment.into()))
     }
 }
 

@@ -72,6 +72,11 @@ async fn wait_until(mut is_so: impl FnMut() -> bool) {
     }
 }
 
+fn all_that_are_free<P, F: Future<Output = Option<P>>>(place: impl Fn() -> F) -> Vec<P> {
+    // A task that has done much in one go is made to wait, even for a place that is free.
+    std::iter::from_fn(|| unconstrained(place()).now_or_never().flatten()).collect()
+}
+
 /// Takes what is queued for a connection, if anything is.
 fn takes_something(connection: &Connection) -> bool {
     connection.update(|shared| !std::mem::take(&mut shared.out).is_empty()).unwrap()
@@ -110,18 +115,7 @@ fn record(gateway: &Gateway, seq: u64, kind: RecordKind, members: &[Entered]) ->
         expires: TimeMs(0),
     };
     let record = CommittedRecord { head, origin: ConnectionId(0), command_offset: 0, made_body: None };
-    let applied = Applied {
-        shard,
-        index,
-        time: head.time,
-        outcomes: Vec::new(),
-        records: vec![record],
-        imported: Vec::new(),
-        opened: false,
-        cursors: Vec::new(),
-        outbox_changed: false,
-        sealed: None,
-    };
+    let applied = Applied { records: vec![record], ..Applied::new(shard, index, head.time) };
     let come = members.iter().map(|member| (member.connection().id(), true)).collect();
     Delivery {
         shard,
@@ -161,11 +155,7 @@ async fn connections_whose_tail_was_cut_announce_themselves_as_there_are_places(
     let node = node(dir.path()).await;
     let gateway = &node.parts.gateway;
     let connections = attached(gateway).await;
-    let mut places = Vec::new();
-    // A task that has done much in one go is made to wait, even for a place that is free.
-    while let Some(Some(place)) = unconstrained(gateway.place_to_attach()).now_or_never() {
-        places.push(place);
-    }
+    let places = all_that_are_free(|| gateway.place_to_attach());
     assert!(places.len() < CONNECTIONS / 4, "a few at a time");
 
     gateway.reset(gateway.shards()[0], LogIndex(1));
@@ -185,10 +175,7 @@ async fn cursors_that_are_ahead_of_the_log_keep_nobody_from_attaching_and_are_to
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path()).await;
     let gateway = &node.parts.gateway;
-    let mut places = Vec::new();
-    while let Some(Some(place)) = unconstrained(gateway.place_to_wait()).now_or_never() {
-        places.push(place);
-    }
+    let places = all_that_are_free(|| gateway.place_to_wait());
     let ahead = attaching(gateway, places.len(), LATER);
     let others = attached(gateway).await;
     assert!(!ahead.iter().any(|one| takes_something(one.connection())), "they wait apart");

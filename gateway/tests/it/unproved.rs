@@ -14,7 +14,7 @@ use prost::Message;
 use sequencer::{Clock, SystemClock};
 use tokio::time::timeout;
 
-use crate::raw::link::{Announce, Answer, Ask, Here, Outgoing, Question, Resume, Sends, Stranger};
+use crate::raw::link::{Announce, AnnounceToAll, Answer, Ask, Here, Outgoing, Question, Resume, Sends, Stranger};
 use crate::raw::new_id;
 use crate::roles::{SOON, any, caught_up, gateway_of, node, send, sign_in};
 
@@ -53,17 +53,19 @@ impl Victim {
         vec![Question { number: 1, send: Some(send), ..Question::default() }]
     }
 
-    /// An operation of a user, one of an administrator, and an announcement.
+    /// An operation of a user, one of an administrator, and both announcements.
     fn reads(&self, proof: &[u8]) -> Vec<Question> {
         let ask = |operation: Operation, admin| {
             let (operation, proof) = (u32::from(operation.number()), proof.into());
             Some(Ask { user: self.user, admin, operation, proof })
         };
         let announce = Announce { shard: self.shard, connection: CONNECTION, user: self.user, proof: proof.into() };
+        let to_all = AnnounceToAll { connection: CONNECTION, user: self.user, proof: proof.into() };
         vec![
             Question { number: 1, ask: ask(Operation::ListDevices, false), ..Question::default() },
             Question { number: 2, ask: ask(Operation::ListShards, true), ..Question::default() },
             Question { number: 3, announce: Some(announce), ..Question::default() },
+            Question { number: 4, announce_to_all: Some(to_all), ..Question::default() },
         ]
     }
 
@@ -93,7 +95,7 @@ async fn a_gateway_without_a_users_token_speaks_for_him_in_vain() {
     for proof in [&b""[..], &[7; 49], b"a.b.c", bob.access_token.as_bytes(), bob.refresh_token.as_bytes()] {
         let answers = [stranger.ask(SENDS, victim.sends(proof)).await, stranger.ask(READS, victim.reads(proof)).await];
         let codes: Vec<_> = answers.iter().flat_map(BTreeMap::values).map(refused).collect();
-        assert_eq!(codes, [Some(Code::Unauthenticated); 4]);
+        assert_eq!(codes, [Some(Code::Unauthenticated); 5]);
         for told in [victim.here(proof), victim.resume(proof)] {
             assert!(stranger.ask(READS, told).await.is_empty());
             assert_eq!(stranger.closed().await, (Some(Code::Unauthenticated), vec![CONNECTION]));
@@ -104,11 +106,11 @@ async fn a_gateway_without_a_users_token_speaks_for_him_in_vain() {
     let answers = stranger.ask(READS, victim.reads(alice.access_token.as_bytes())).await;
     let pass = answers[&1].vouched.clone().unwrap().pass;
     assert_eq!(refused(&answers[&2]), Some(Code::Forbidden), "she is no administrator, whatever a gateway says");
-    assert!(answers[&3].attached.is_some());
+    assert!(answers[&3].attached.is_some() && answers[&4].unchanged.is_some());
     let answers = stranger.ask(READS, victim.reads(&pass)).await;
     let devices = proto::DeviceList::decode(&answers[&1].body.clone().unwrap()[..]).unwrap().devices;
     assert!(devices.is_empty(), "{devices:?}");
-    assert!(answers[&3].attached.is_some());
+    assert!(answers[&3].attached.is_some() && answers[&4].unchanged.is_some());
     let sent = stranger.ask(SENDS, victim.sends(&pass)).await[&1].sent.clone().unwrap();
     assert_eq!(sent.seq_ids, [1], "nothing was stored before");
     drop(stranger);

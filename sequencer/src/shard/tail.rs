@@ -48,6 +48,7 @@ impl TailBatch {
             + self.applied.records.iter().map(made).sum::<usize>()
             + self.applied.outcomes.len() * size_of::<Outcome>()
             + self.applied.outcomes.iter().map(Outcome::heap_bytes).sum::<usize>()
+            + size_of_val(&self.applied.placed[..])
             + self.applied.cursors.len() * size_of::<crate::CursorMoved>()
     }
 }
@@ -237,18 +238,7 @@ mod tests {
     use super::*;
 
     fn batch(index: u64, payload_bytes: usize) -> Arc<TailBatch> {
-        let applied = Applied {
-            shard: ShardId(1),
-            index: LogIndex(index),
-            time: TimeMs(0),
-            outcomes: Vec::new(),
-            records: Vec::new(),
-            imported: Vec::new(),
-            opened: false,
-            cursors: Vec::new(),
-            outbox_changed: false,
-            sealed: None,
-        };
+        let applied = Applied::new(ShardId(1), LogIndex(index), TimeMs(0));
         Arc::new(TailBatch { applied, payload: Bytes::from(vec![0; payload_bytes]) })
     }
 

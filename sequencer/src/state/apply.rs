@@ -52,6 +52,7 @@ impl ShardState {
             Ok(batch) => self.apply_batch(batch, &mut out),
             Err(_) => out.outcomes.push(Outcome::Refused(Refusal::Malformed)),
         }
+        out.placed = std::mem::take(&mut self.placed);
         out
     }
 

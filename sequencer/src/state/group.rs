@@ -192,11 +192,16 @@ impl ShardState {
                 row.changed_at = out.index;
             }
             None => {
-                let row = MemberRow::joined(seq, ordinal, Role::Member, out.index);
-                self.members.insert((group, user), row);
-                self.index.enter(group, user);
+                self.members.insert((group, user), MemberRow::joined(seq, ordinal, Role::Member, out.index));
+                self.place(group, user);
             }
         }
+    }
+
+    /// Notes that a user was given his row in a conversation.
+    pub(super) fn place(&mut self, conversation: ConversationId, user: UserId) {
+        self.index.enter(conversation, user);
+        self.placed.push(user);
     }
 
     /// Lets who joins by record `seq` see everything before it, too. Of what was, his row no longer says when he came and went.

@@ -211,7 +211,7 @@ impl ShardState {
     pub(super) fn put_member(&mut self, conversation: ConversationId, user: UserId, row: MemberRow) {
         let key = (conversation, user);
         if self.members.get(&key).is_none() {
-            self.index.enter(conversation, user);
+            self.place(conversation, user);
         }
         self.members.insert(key, row);
     }

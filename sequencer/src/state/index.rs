@@ -131,6 +131,12 @@ impl MemberIndex {
         self.layers().filter_map(move |layer| layer.conversations.find(&self.hasher, &user)).flatten().copied()
     }
 
+    /// The users of one part whose rows it knows of, once for each layer; `None`: there is no such part.
+    pub(super) fn users_in(&self, part: usize) -> Option<impl Iterator<Item = UserId>> {
+        let tables = self.layers().filter_map(move |layer| layer.conversations.part(part));
+        (part < PARTS).then(|| tables.flatten().map(|(user, _)| *user))
+    }
+
     /// His other conversations, if they are kept.
     pub(super) fn sealed_of(&self, user: UserId) -> Option<&[ConversationId]> {
         self.sealed.get(&user).map(Places::as_slice)

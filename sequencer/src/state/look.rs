@@ -13,6 +13,7 @@ use std::ops::Deref;
 
 use hashbrown::HashMap;
 use logstore::id::{BodyHash, ConversationId, MediaId, SeqId, UserId};
+use smallvec::SmallVec;
 
 use super::group::repeated_change;
 use super::index::direct_users;
@@ -253,11 +254,11 @@ impl<'a> Look<'a> {
 
     /// The conversations of this shard in which a user has a row, ended ones included, as far as that is known without a look at the rows:
     /// some may be of an import that was given up. In no order.
-    pub fn places_of(&self, user: UserId) -> Vec<ConversationId> {
-        let mut conversations: Vec<ConversationId> = self.state.index.conversations_of(user).collect();
+    pub fn places_of(&self, user: UserId) -> SmallVec<[ConversationId; 4]> {
+        let mut conversations: SmallVec<_> = self.state.index.conversations_of(user).collect();
         if !self.state.is_whole() {
             match self.state.index.sealed_of(user).or_else(|| self.brought.places.get(&user).map(Vec::as_slice)) {
-                Some(sealed) => conversations.extend(sealed),
+                Some(sealed) => conversations.extend_from_slice(sealed),
                 None => self.missing.borrow_mut().places.push(user),
             }
             // Sealed a moment ago, they are in both.

@@ -147,6 +147,8 @@ pub struct ShardState {
     outboxes: Table<ShardId, OutboxRow>,
     inboxes: Table<ShardId, InboxRow>,
     index: MemberIndex,
+    /// By the entry that is being applied.
+    placed: Vec<UserId>,
     figures: Figures,
     facts: Facts,
     /// None: nobody ever followed, and nothing is sealed.
@@ -195,6 +197,7 @@ impl ShardState {
             outboxes: Table::new(1),
             inboxes: Table::new(1),
             index: MemberIndex::new(),
+            placed: Vec::new(),
             figures: Figures::default(),
             facts: Facts::default(),
             followers: None,
@@ -318,6 +321,12 @@ impl ShardState {
         debug_assert!(self.is_whole, "of a state that is not whole a `Look` tells who is where");
         let conversations = self.index.conversations_of(user);
         conversations.filter_map(move |conversation| Some((conversation, self.member(conversation, user)?)))
+    }
+
+    /// Users who have a row that memory knows the place of, in parts from 0 on, some more than once; `None` beyond the last part. A user
+    /// is always in the same one.
+    pub(crate) fn placed_in(&self, part: usize) -> Option<impl Iterator<Item = UserId>> {
+        self.index.users_in(part)
     }
 
     /// An account, if this is its home.

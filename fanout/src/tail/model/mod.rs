@@ -19,8 +19,11 @@ use sequencer::{AccountSeed, Applied, Batch, Command, GroupChange, Outcome, Reco
 mod random;
 mod traces;
 
-use super::attach::{Fence, announce_unchanged, groups_of};
-use super::{Announcement, Attachment, Deliveries, GatewayId, Hub, Listener};
+use super::attach::Fence;
+use super::gaps::Gap;
+use super::resume::seats_of;
+use super::unchanged::{LOOKED_AT_MAX, announce_unchanged};
+use super::{Announcement, Attachment, Deliveries, GatewayId, Hub, Listener, Whereabouts};
 use crate::pages::tests::{Listed, block_on, nothing_sealed};
 use crate::visible::Span;
 
@@ -68,6 +71,9 @@ struct World {
     log: Vec<Arc<TailBatch>>,
     dispatched: usize,
     hub: Mutex<Hub>,
+    whereabouts: Whereabouts,
+    /// Entries that were not dispatched here, and have not been made up for.
+    gap: Option<Gap>,
     joining: Option<Joining>,
     devices: Vec<Device>,
     users: Vec<UserId>,
@@ -86,6 +92,8 @@ impl World {
             log: Vec::new(),
             dispatched: 0,
             hub: Mutex::new(Hub::new(SHARD)),
+            whereabouts: Whereabouts::new(),
+            gap: None,
             joining: None,
             devices: Vec::new(),
             users: Vec::new(),
@@ -212,12 +220,16 @@ impl World {
     /// The same, but a device that has missed nothing is answered at once.
     fn announce_now(&mut self, device: usize) {
         let id = self.next_connection();
-        let answer = {
-            let mut brought = Brought::default();
+        let Device { user, told: cursor, .. } = self.devices[device];
+        let dispatched = LogIndex(self.dispatched as u64);
+        let answer = if self.whereabouts.wait(listener(id), user).has(SHARD) && cursor <= dispatched {
+            Some(dispatched)
+        } else {
+            let (mut brought, mut looks) = (Brought::default(), LOOKED_AT_MAX);
             let look = Look::new(&self.state, &mut brought);
-            announce_unchanged(SHARD, &look, &self.hub, self.announcement(device, id))
+            announce_unchanged(&look, &self.hub, (listener(id), user), cursor, &mut looks)
         };
-        let Some(Attachment { as_of, .. }) = answer else { return self.announce_as(device, id) };
+        let Some(as_of) = answer else { return self.announce_as(device, id) };
         let device = &mut self.devices[device];
         device.told = as_of;
         device.connection = Some(Connection { id, stage: Stage::Live { as_of } });
@@ -254,14 +266,28 @@ impl World {
 
     fn detach(&mut self, device: usize) {
         if let Some(connection) = self.devices[device].connection.take() {
-            self.hub.lock().detach(listener(connection.id), self.devices[device].user);
+            self.take_out(connection.id, self.devices[device].user);
         }
+    }
+
+    fn take_out(&self, connection: ConnectionId, user: UserId) {
+        self.whereabouts.detach(listener(connection), user);
+        self.hub.lock().detach(listener(connection), user);
+    }
+
+    /// Everybody is marked who has a row.
+    fn survey(&mut self) {
+        let Some(gap) = self.gap.take() else { return };
+        let has_row = |user: &&UserId| self.state.conversations_of(**user).next().is_some();
+        self.users.iter().filter(has_row).for_each(|user| self.whereabouts.marks.set(*user, SHARD));
+        self.whereabouts.gaps.close(SHARD, gap);
     }
 
     /// The next applied entry is handed out.
     fn dispatch(&mut self) -> bool {
         let Some(batch) = self.log.get(self.dispatched).cloned() else { return false };
         self.dispatched += 1;
+        self.whereabouts.place(SHARD, &batch.applied.placed, &self.hub);
         let deliveries = self.hub.lock().dispatch(&batch, &vec![true; batch.applied.cursors.len()]);
         self.deliver(deliveries);
         true
@@ -290,12 +316,17 @@ impl World {
     fn change_replica(&mut self, dispatched: usize) {
         let (goes_on, upto) = (self.joining.take().is_none(), self.dispatched);
         let (mut hub, mut connections) = (Hub::new(SHARD), Vec::new());
+        (self.whereabouts, self.gap) = (Whereabouts::new(), None);
+        let placed = self.log[..dispatched].iter().flat_map(|entry| &entry.applied.placed);
+        placed.for_each(|user| self.whereabouts.marks.set(*user, SHARD));
         let mut brought = Brought::default();
         let look = Look::new(&self.state, &mut brought);
         for Device { user, connection, .. } in &mut self.devices {
             match connection {
                 Some(Connection { id, stage: Stage::Live { .. } }) if goes_on => {
-                    hub.announce(listener(*id), *user, groups_of(&look.conversations_of(*user)));
+                    if !self.whereabouts.wait(listener(*id), *user).has(SHARD) {
+                        hub.announce(listener(*id), *user, seats_of(&look, *user).into_iter());
+                    }
                     connections.push((*id, *user));
                 }
                 Some(connection) => connection.stage = Stage::Reset,
@@ -319,7 +350,7 @@ impl World {
         self.hub.lock().take_in(hub);
         let is_there = |id| self.devices.iter().any(|d| d.connection.as_ref().is_some_and(|c| c.id == id));
         let gone = connections.into_iter().filter(|(id, _)| !is_there(*id));
-        gone.for_each(|(id, user)| self.hub.lock().detach(listener(id), user));
+        gone.for_each(|(id, user)| self.take_out(id, user));
     }
 
     fn dispatch_all(&mut self) {
@@ -329,6 +360,7 @@ impl World {
     /// The dispatcher loses the tail: everything applied so far is gone for it.
     fn reset(&mut self) {
         self.dispatched = self.log.len();
+        self.gap = Some(self.whereabouts.gaps.open(SHARD));
         self.hub.lock().reset();
         for connection in self.devices.iter_mut().filter_map(|d| d.connection.as_mut()) {
             connection.stage = Stage::Reset;

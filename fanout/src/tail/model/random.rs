@@ -18,6 +18,7 @@ enum Step {
     Detach(usize),
     Dispatch,
     Reset,
+    Survey,
     ChangeReplica(prop::sample::Index),
     Join,
 }
@@ -37,6 +38,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         3 => device.prop_map(Step::Detach),
         9 => Just(Step::Dispatch),
         1 => Just(Step::Reset),
+        1 => Just(Step::Survey),
         1 => any::<prop::sample::Index>().prop_map(Step::ChangeReplica),
         1 => Just(Step::Join),
     ];
@@ -75,6 +77,7 @@ impl World {
             Step::Detach(device) => self.detach(device),
             Step::Dispatch => drop(self.dispatch()),
             Step::Reset => self.reset(),
+            Step::Survey => self.survey(),
             Step::ChangeReplica(dispatched) => self.change_replica(dispatched.index(self.log.len() + 1)),
             Step::Join => self.join(),
         }
@@ -85,11 +88,13 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 600, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_device_gets_what_its_user_may_see_once_and_in_order(steps in steps()) {
+    fn every_device_gets_what_its_user_may_see_once_and_in_order(waits: [bool; 2], steps in steps()) {
         let mut world = World::new();
         let (ben, cam) = (world.users[1], world.users[2]);
         world.device(ben);
         world.device(cam);
+        // Who is nowhere yet may wait from the beginning.
+        [2, 3].into_iter().filter(|device| waits[device - 2]).for_each(|device| world.announce_now(device));
         for step in steps {
             world.step(step);
         }

@@ -198,3 +198,47 @@ fn a_second_device_at_the_new_replica_takes_nothing_from_the_first_that_is_on_it
     world.join();
     world.settle();
 }
+
+/// Cam has no conversation, and his device waits.
+fn with_one_who_waits() -> World {
+    let mut world = World::new();
+    world.announce_now(2);
+    assert!(world.hub.lock().is_empty());
+    world
+}
+
+#[test]
+fn who_was_nowhere_hears_his_first_conversations_from_their_first_records() {
+    let mut world = with_one_who_waits();
+    let direct = world.open_direct(0, 2);
+    world.send(direct, 0);
+    world.add(2);
+    world.settle();
+    assert_eq!(world.devices[2].got, [(direct, vec![SeqId(1)]), (world.group, vec![SeqId(2)])].into());
+}
+
+#[test]
+fn a_second_device_that_is_ahead_of_the_tail_takes_nothing_from_one_that_waits() {
+    let mut world = with_one_who_waits();
+    world.add(2);
+    world.remove(2);
+    world.send(world.group, 0);
+    world.add(2);
+    let second = world.device(world.users[2]);
+    world.announce(second);
+    world.settle();
+    assert_eq!(world.devices[2].got[&world.group], [2, 3, 5].map(SeqId));
+}
+
+#[test]
+fn who_came_to_a_group_in_a_gap_is_seated_there_though_a_later_row_brought_him_into_the_audience() {
+    let mut world = with_one_who_waits();
+    world.add(2);
+    world.reset();
+    world.open_direct(0, 2);
+    world.dispatch_all();
+    world.settle();
+    world.send(world.group, 0);
+    world.settle();
+    assert_eq!(world.devices[2].got[&world.group], [2, 3].map(SeqId));
+}

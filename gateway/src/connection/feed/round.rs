@@ -145,7 +145,7 @@ impl Feed {
         let slot = &mut self.slots[wish.slot];
         slot.taken = slot.taken.max(as_of);
         let Stage::Holding(held) = std::mem::replace(&mut slot.stage, Stage::Wanted) else { return };
-        if held.overflown {
+        if held.is_given_up {
             return;
         }
         slot.stage = Stage::Live;
@@ -160,6 +160,22 @@ impl Feed {
             }
         }
         self.write_caught_up(wish, out);
+    }
+
+    /// Of shards that were announced together these have nothing to tell, each as of an entry; both ascend. The others are wanted again, and
+    /// returned.
+    pub fn unchanged(&mut self, wishes: &[Wish], unchanged: &[(ShardId, LogIndex)], out: &mut BytesMut) -> Vec<usize> {
+        let (mut unchanged, mut others) = (unchanged.iter().peekable(), Vec::new());
+        for &wish in wishes {
+            match unchanged.next_if(|(shard, _)| *shard == wish.shard) {
+                Some(&(_, as_of)) if as_of >= wish.taken => self.answered(wish, &[], as_of, out),
+                _ => {
+                    self.unanswered(wish, false);
+                    others.push(wish.slot);
+                }
+            }
+        }
+        others
     }
 
     fn write_caught_up(&mut self, wish: Wish, out: &mut BytesMut) {

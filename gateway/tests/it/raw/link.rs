@@ -84,6 +84,8 @@ pub struct Question {
     pub resume: Option<Resume>,
     #[prost(message, optional, tag = "8")]
     pub here: Option<Here>,
+    #[prost(message, optional, tag = "9")]
+    pub announce_to_all: Option<AnnounceToAll>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -137,6 +139,16 @@ pub struct Announce {
 }
 
 #[derive(Clone, PartialEq, Message)]
+pub struct AnnounceToAll {
+    #[prost(fixed64, tag = "1")]
+    pub connection: u64,
+    #[prost(uint64, tag = "2")]
+    pub user: u64,
+    #[prost(bytes = "vec", tag = "4")]
+    pub proof: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq, Message)]
 pub struct Resume {
     #[prost(fixed64, repeated, tag = "1")]
     pub connections: Vec<u64>,
@@ -176,10 +188,15 @@ pub struct Answer {
     pub attached: Option<Attached>,
     #[prost(message, optional, tag = "7")]
     pub vouched: Option<Vouched>,
+    #[prost(message, optional, tag = "8")]
+    pub unchanged: Option<Unchanged>,
 }
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Attached {}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct Unchanged {}
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Vouched {
