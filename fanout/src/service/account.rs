@@ -229,8 +229,7 @@ impl Accounts {
         for claim in claims_of(name, &self.core.limits) {
             let shard = self.name_shard(&claim);
             // The log decides of the first claim only.
-            shard.fresh().await?;
-            match shard.look(|state, _| state.name(&claim).cloned()).await? {
+            match shard.look_fresh(|state, _| state.name(&claim).cloned()).await? {
                 // It is asked again. If it has claimed the name itself, that was before names had looks.
                 Some(row) if row.request == request => return Ok(if claim == name { Vec::new() } else { looks }),
                 Some(row) if row.confirmed => return Err(Refusal::NameTaken.into()),
@@ -297,8 +296,7 @@ impl Accounts {
     /// As of now, whichever node is asked: whoever has just registered or changed it signs in everywhere, and with the old one nowhere.
     async fn password_of(&self, user: UserId) -> Result<Option<String>, Fault> {
         let home = self.core.home_of(user);
-        home.fresh().await?;
-        Ok(home.look(|state, _| state.user(user).map(|row| row.password_phc.clone())).await?)
+        Ok(home.look_fresh(|state, _| state.user(user).map(|row| row.password_phc.clone())).await?)
     }
 }
 

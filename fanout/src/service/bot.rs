@@ -128,13 +128,12 @@ impl Bots {
     pub async fn sign_in(&self, api_key: &str) -> Result<KeyGrant, Fault> {
         let shown = ApiKey::read(api_key).filter(|shown| is_user_id(shown.bot)).ok_or_else(no_such_key)?;
         let (home, hash) = (self.core.home_of(shown.bot), secret_hash(&shown.secret));
-        home.fresh().await?;
         let grant = |state: &Look<'_>| {
             let row = state.user(shown.bot).filter(|row| row.takes_key(shown.key))?;
             let key = row.person().bots.bot()?.keys.iter().find(|key| key.key == shown.key && key.hash == hash)?;
             Some(KeyGrant { user: shown.bot, name: row.name.clone(), key: key.key, scopes: key.scopes })
         };
-        home.look(|state, _| grant(state)).await?.ok_or_else(no_such_key)
+        home.look_fresh(|state, _| grant(state)).await?.ok_or_else(no_such_key)
     }
 
     /// What belongs to a user.
@@ -143,9 +142,8 @@ impl Bots {
             return Err(no_such_user());
         }
         let home = self.core.home_of(owner);
-        home.fresh().await?;
         let owned = |state: &Look<'_>| Some(state.user(owner)?.person().bots.owned().to_vec());
-        home.look(|state, _| owned(state)).await?.ok_or_else(no_such_user)
+        home.look_fresh(|state, _| owned(state)).await?.ok_or_else(no_such_user)
     }
 
     async fn view(&self, bot: UserId) -> Result<Option<BotView>, Fault> {
@@ -153,12 +151,11 @@ impl Bots {
             return Ok(None);
         }
         let home = self.core.home_of(bot);
-        home.fresh().await?;
         let view = |state: &Look<'_>| {
             let row = state.user(bot)?;
             Some(BotView { user: bot, name: row.name.clone(), bot: row.person().bots.bot()?.clone() })
         };
-        Ok(home.look(|state, _| view(state)).await?)
+        Ok(home.look_fresh(|state, _| view(state)).await?)
     }
 
     /// Most bots of a user.

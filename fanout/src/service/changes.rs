@@ -172,13 +172,12 @@ impl Messages {
     ) -> Result<Record, Fault> {
         named(conversation)?;
         let shard = self.core.shard_of(conversation);
-        shard.fresh().await?;
         let sees = |state: &Look<'_>| {
             let (row, member) = (state.conversation(conversation)?, state.member(conversation, user)?);
             Some(Visible::of(member, row.last_seq).from(row.floor().before).holds(seq))
         };
         let no_such = || no_such_message(seq);
-        if !shard.look(|state, _| sees(state)).await?.ok_or_else(no_such_conversation)? {
+        if !shard.look_fresh(|state, _| sees(state)).await?.ok_or_else(no_such_conversation)? {
             return Err(no_such());
         }
         as_message(shard.history(conversation, seq, seq, 1, usize::MAX).await?.pop().ok_or_else(no_such)?)

@@ -173,8 +173,7 @@ impl Conversations {
         };
         let unknown = |state: &Look<'_>| others.iter().copied().filter(|other| !is_known(state, *other)).collect();
         let home = self.core.home_of(user);
-        home.fresh().await?;
-        let mut unknown: Vec<UserId> = home.look(|state, _| unknown(state)).await?;
+        let mut unknown: Vec<UserId> = home.look_fresh(|state, _| unknown(state)).await?;
         // A 1:1 that has just been opened may not be known at home yet.
         let directs =
             unknown.iter().filter(|other| is_user_id(**other)).map(|other| ConversationId::direct(user, *other));

@@ -147,8 +147,7 @@ impl Groups {
         check_group(group)?;
         let limit = if limit == 0 { PAGE_MEMBERS_DEFAULT } else { limit.min(PAGE_MEMBERS_MAX) };
         let shard = self.core.shard_of(group);
-        shard.fresh().await?;
-        let member_count = shard.look(|state, _| entitled(state, reader, group)).await??;
+        let member_count = shard.look_fresh(|state, _| entitled(state, reader, group)).await??;
         let (mut members, mut next) = (Vec::new(), Some(after.unwrap_or_default()));
         while let Some(after) = next.filter(|_| members.len() <= limit) {
             let run = shard.look(|state, _| active_after(state, group, after)).await?;

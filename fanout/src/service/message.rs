@@ -124,8 +124,7 @@ async fn history(core: &Core, reader: UserId, query: HistoryQuery) -> Result<His
 pub(super) async fn as_sent(core: &Core, reader: UserId, query: HistoryQuery) -> Result<HistoryPage, Fault> {
     named(query.conversation)?;
     let shard = core.shard_of(query.conversation);
-    shard.fresh().await?;
-    let seen = shard.look(|state, _| {
+    let seen = shard.look_fresh(|state, _| {
         let row = state.member(query.conversation, reader).ok_or_else(no_such_conversation)?;
         let conversation = state.conversation(query.conversation).ok_or_else(no_such_conversation)?;
         let seen = Visible::of(row, conversation.last_seq).from(conversation.floor().before).without(row.hidden());

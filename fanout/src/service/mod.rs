@@ -189,9 +189,8 @@ impl Core {
     ) -> Result<Vec<T>, Fault> {
         let mut those = Vec::new();
         for (shard, here) in self.by_shard(all, home) {
-            shard.fresh().await?;
             let found = |state: &Look<'_>| here.iter().copied().filter(|one| is_so(state, *one)).collect::<Vec<_>>();
-            those.extend(shard.look(|state, _| found(state)).await?);
+            those.extend(shard.look_fresh(|state, _| found(state)).await?);
         }
         Ok(those)
     }
@@ -232,8 +231,7 @@ impl Core {
         if found.is_some() {
             return Ok(found);
         }
-        shard.fresh().await?;
-        Ok(shard.look(|state, _| look(state)).await?)
+        Ok(shard.look_fresh(|state, _| look(state)).await?)
     }
 
     /// Proposes one command; refusals become faults.

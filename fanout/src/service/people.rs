@@ -256,14 +256,12 @@ impl Relations {
     ) -> Result<ContactPage, Fault> {
         let limit = if limit == 0 { usize::MAX } else { limit };
         let home = self.core.home_of(user);
-        home.fresh().await?;
-        home.look(|state, _| page(state, user, (since, after), limit, wanted)).await?.ok_or_else(no_such_user)
+        home.look_fresh(|state, _| page(state, user, (since, after), limit, wanted)).await?.ok_or_else(no_such_user)
     }
 
     async fn contact(&self, user: UserId, peer: UserId) -> Result<ContactView, Fault> {
         let home = self.core.home_of(user);
-        home.fresh().await?;
-        let seen = home.look(|state, _| {
+        let seen = home.look_fresh(|state, _| {
             let contact = state.user(user)?.person().contacts.get(&peer).cloned().unwrap_or_default();
             Some(view(peer, &contact, state.time()))
         });
@@ -363,8 +361,7 @@ pub(super) async fn grant_anew(core: &Core, user: UserId) -> Result<(), Fault> {
     let begun = core.home_of(user).read(|state, _| state.unfinished().begun_at(ConversationId::system(user)));
     let mut peers = Vec::new();
     for shard in shards {
-        shard.fresh().await?;
-        peers.extend(shard.look(|state, _| peers_in(state, user)).await?);
+        peers.extend(shard.look_fresh(|state, _| peers_in(state, user)).await?);
     }
     for peers in peers.chunks(GRANTS) {
         core.people(user, People::Grant { user, peers: peers.to_vec() }).await?;

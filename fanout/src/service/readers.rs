@@ -48,8 +48,7 @@ pub struct ReadersPage {
 /// Counts all of them, and lists some.
 pub(super) async fn of_message(core: &Core, reader: UserId, query: ReadersQuery) -> Result<ReadersPage, Fault> {
     let shard = core.shard_of(query.conversation);
-    shard.fresh().await?;
-    shard.look(|state, _| check(state, reader, &query)).await??;
+    shard.look_fresh(|state, _| check(state, reader, &query)).await??;
     let limit = if query.limit == 0 { PAGE_DEFAULT } else { query.limit.min(PAGE_MAX) };
     let (mut page, mut next) = (ReadersPage::default(), Some(UserId(0)));
     while let Some(after) = next {

@@ -103,7 +103,13 @@ impl Shard {
         self.core.look(look).await
     }
 
-    /// The same as far as memory goes; `None` if rows that are not there were asked for.
+    /// The same once this replica is [fresh](Shard::fresh).
+    pub async fn look_fresh<T>(&self, look: impl FnMut(&Look<'_>, &Records) -> T) -> Result<T> {
+        self.fresh().await?;
+        self.look(look).await
+    }
+
+    /// A look as far as memory goes; `None` if rows that are not there were asked for.
     pub fn look_in_memory<T>(&self, look: impl FnOnce(&Look<'_>, &Records) -> T) -> Option<T> {
         self.core.try_look(&mut Brought::default(), look).ok()
     }

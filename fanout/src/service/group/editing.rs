@@ -54,8 +54,7 @@ impl Groups {
     pub async fn info(&self, reader: UserId, group: ConversationId) -> Result<GroupInfo, Fault> {
         check_group(group)?;
         let shard = self.core.shard_of(group);
-        shard.fresh().await?;
-        shard.look(|state, _| info(state, reader, group)).await?.ok_or_else(no_such_conversation)
+        shard.look_fresh(|state, _| info(state, reader, group)).await?.ok_or_else(no_such_conversation)
     }
 
     async fn check_edit(&self, actor: UserId, what: &GroupEdited) -> Result<(), Fault> {

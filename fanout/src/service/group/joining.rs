@@ -93,8 +93,7 @@ impl Groups {
         check_group(group)?;
         self.check_count(users.len())?;
         let shard = self.core.shard_of(group);
-        shard.fresh().await?;
-        shard.look(|state, _| check_asked(state, actor, group, &users)).await??;
+        shard.look_fresh(|state, _| check_asked(state, actor, group, &users)).await??;
         if let Some(user) = self.core.those(&users, |state, user| !exists(state, user)).await?.first() {
             return Err(Fault::new(Code::NotPending, format!("user {user} has asked, and is there no more")));
         }

@@ -55,13 +55,12 @@ impl Groups {
         check_request(request)?;
         let (group, link) = read(link).ok_or(Refusal::NoSuchLink)?;
         let shard = self.core.shard_of(group);
-        shard.fresh().await?;
         let standing = |state: &Look<'_>| {
             let settings = state.conversation(group).and_then(|row| row.settings.as_deref());
             let is_good = settings.is_some_and(|settings| settings.link(link, state.time()).is_some());
             (state.member(group, user).is_some_and(MemberRow::is_active), is_good)
         };
-        match shard.look(|state, _| standing(state)).await? {
+        match shard.look_fresh(|state, _| standing(state)).await? {
             (true, _) => return Ok((group, SeqId(0))),
             (false, false) => return Err(Refusal::NoSuchLink.into()),
             (false, true) => {}

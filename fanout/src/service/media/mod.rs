@@ -199,8 +199,7 @@ impl Media {
 
     async fn row(&self, media: MediaId) -> Result<Option<MediaRow>, Fault> {
         let shard = self.core.sequencer.shard_of_media(media);
-        shard.fresh().await?;
-        Ok(shard.look(|state, _| state.media(media).cloned()).await?)
+        Ok(shard.look_fresh(|state, _| state.media(media).cloned()).await?)
     }
 
     async fn step(&self, step: MediaStep) -> Result<(), Fault> {
