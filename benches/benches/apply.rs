@@ -271,9 +271,14 @@ fn groups(c: &mut Criterion) {
     group.bench_function("sends", |b| {
         b.iter_custom(|entries| shard.time(entries, |shard, count| shard.sends(count, anybody)));
     });
-    shard.time_steadily(12 * GENERATION_ENTRIES, anybody);
-    group.bench_function("steady", |b| b.iter_custom(|entries| shard.time_steadily(entries, anybody)));
     group.bench_function("changes", |b| b.iter_custom(|entries| shard.time(entries, Shard::changes)));
+    group.bench_function("steady", |b| {
+        // Until the first ids have left the window.
+        while shard.state.generation() <= 12 {
+            shard.time_steadily(GENERATION_ENTRIES, anybody);
+        }
+        b.iter_custom(|entries| shard.time_steadily(entries, anybody));
+    });
     group.finish();
 }
 
