@@ -133,7 +133,7 @@ const TESTED: &[(&str, &str, &str)] = &[
     ("push_answer_bytes", "fanout/src/push/caller_tests.rs", "of_an_answer_without_end_only_so_much_is_read"),
     (
         "attach_hold_bytes",
-        "gateway/src/connection/feed_tests.rs",
+        "gateway/src/connection/feed_round_tests.rs",
         "what_all_shards_hold_for_a_connection_is_bounded_together",
     ),
 ];
