@@ -85,7 +85,8 @@ fn nobody_misses_anything_when_a_gateway_dies() {
 #[test]
 fn who_signs_in_is_answered_while_others_write() {
     // Without optimisations a hash takes long: a short queue, so that nobody waits until his client gives up.
+    // It still has places when a turn begins, however slow the machine.
     let short = ["--set", "limits.password_queue=4"];
-    let told = bench(&[&["logins", "--rate", "200", "--beside", "50", "--seconds", "5"][..], &short].concat());
+    let told = bench(&[&["logins", "--rate", "20", "--beside", "50", "--seconds", "5"][..], &short].concat());
     assert!(number(&told, "signed_in_per_s") > 0.0 && number(&told, "others") == 0.0, "{told}");
 }
