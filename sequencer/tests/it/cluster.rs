@@ -330,8 +330,11 @@ async fn for_who_is_away_for_a_moment_the_journal_keeps_what_it_lacks() {
         cluster.nodes[0].send(group, "before".to_string()).await;
         cluster.same().await;
         let shard = cluster.nodes[2].shard(group).id();
-        let last = cluster.nodes[2].shard(group).applied();
+        let journal = cluster.nodes[2].up.as_ref().unwrap().1.clone();
         cluster.nodes[2].stop().await;
+        // Not known before: if it led, it may have got the first entry of whom it gave the lead to.
+        let last = journal.last_index(shard);
+        drop(journal);
         cluster.nodes[0].send(group, "away".to_string()).await;
         let leader = &cluster.nodes[cluster.leader(group)];
         let term = leader.shard(group).status().term;
