@@ -204,6 +204,8 @@ pub(crate) fn check(payload: &[u8]) -> Result<Checked<'_>, Malformed> {
     let mut send_count = 0;
     for _ in 0..count {
         let (head, end) = CommandHead::read(payload, at)?;
+        // A send is read in place, and what it begins with ends on another line.
+        payload.get(at + SEND_HEAD_LEN - 1).into_iter().for_each(crate::store::ask_for);
         match head.kind {
             command::SEND if head.len >= SEND_HEAD_LEN - COMMAND_HEAD_LEN => send_count += 1,
             command::SEND => return Err(Malformed { offset: at, what: "the 64 bytes that a send begins with" }),
@@ -230,7 +232,7 @@ pub(crate) struct Checked<'a> {
 
 impl<'a> Checked<'a> {
     /// The sends not given yet.
-    pub fn sends(&self) -> impl Iterator<Item = SendView<'a>> {
+    pub fn sends(&self) -> impl Iterator<Item = SendView<'a>> + use<'a> {
         let (payload, mut at) = (self.payload, self.at);
         let commands = (0..self.count).map_while(move |_| {
             let (head, end) = CommandHead::read(payload, at).ok()?;

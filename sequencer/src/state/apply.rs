@@ -7,27 +7,18 @@
 use bytes::Bytes;
 use logstore::RecordHead;
 use logstore::id::{
-    BodyHash, Bucket, ClientMsgId, ConnectionId, ConversationId, ConversationName, HistoryId, LogIndex, SegmentOrdinal,
-    ShardId, UserId,
+    BodyHash, Bucket, ClientMsgId, ConnectionId, ConversationId, HistoryId, LogIndex, SegmentOrdinal, ShardId, UserId,
 };
 use logstore::{BodyPlace, RecordKind};
 
+use super::ahead::Ahead;
 use super::key::keys_of_send;
-use super::send::message_key;
-use super::{ConversationRow, Floor, Key, MemberRow, MergedSpan, OwnRow, ShardState, changed_by, keys};
-use crate::codec::{self, SendView, View};
+use super::{ConversationRow, Floor, Key, MergedSpan, OwnRow, ShardState, changed_by, keys};
+use crate::codec::{self, View};
 use crate::{Applied, Command, CommittedRecord, Outcome, Refusal, Stored};
 
 /// With so many generations waiting one is folded every 16 entries: faster than any are sealed.
 const FOLD_DOUBLINGS_MAX: usize = 6;
-
-/// Hashes of what a send looks up.
-pub(super) struct SendHashes {
-    pub id: u64,
-    pub conversation: u64,
-    /// Of the sender's row, where it is asked for: a 1:1's own row says who may send.
-    pub member: Option<u64>,
-}
 
 /// A record that has passed every check.
 pub(super) struct Accept {
@@ -67,12 +58,10 @@ impl ShardState {
         out.time = self.own.time;
         out.outcomes.reserve_exact(batch.count as usize);
         out.records.reserve_exact(batch.send_count);
-        let mut hashes = self.warm(&batch).into_iter();
+        let mut ahead = Ahead::new(batch.sends(), batch.send_count);
         for (offset, view) in batch {
             let outcome = match view {
-                View::Send(send) => {
-                    self.send(&send, hashes.next().expect("hashes has one for every send"), offset, out)
-                }
+                View::Send(send) => self.send(&send, ahead.next(self), offset, out),
                 View::Other(command) => self.command(command, offset, out),
             };
             out.outcomes.push(outcome);
@@ -82,34 +71,6 @@ impl ShardState {
         }
         self.dedup.advance(self.own.time);
         self.fold_step();
-    }
-
-    /// Looks at the rows of all sends before the first one is applied. A row that is not in the processor's cache takes
-    /// 100 ns and more to come; the shorter the way from one look to the next, the more of them wait together. Hence
-    /// hashing, which needs no rows, goes first.
-    fn warm(&self, batch: &codec::Checked<'_>) -> Vec<SendHashes> {
-        let mut hashes = Vec::with_capacity(batch.send_count);
-        hashes.extend(batch.sends().map(|send| self.hashes(&send)));
-        let ids = hashes.iter().fold(0, |seen: u32, each| seen ^ self.dedup.touch(each.id));
-        let near = |id: &ConversationId, row: &ConversationRow| id.0 as u64 ^ row.last_seq.0;
-        let rows = self.conversations.touch(hashes.iter().map(|each| each.conversation), near);
-        // A member's row lies on several lines of the cache: all of them that a send reads.
-        let near = |(_, user): &(ConversationId, UserId), row: &MemberRow| {
-            user.0 ^ u64::from(row.is_active()) ^ u64::from(row.has_draft())
-        };
-        let members = self.members.touch(hashes.iter().filter_map(|each| each.member), near);
-        std::hint::black_box((ids, rows, members));
-        hashes
-    }
-
-    fn hashes(&self, send: &SendView<'_>) -> SendHashes {
-        let key = message_key(send);
-        let is_group = matches!(key.conversation.name(), Some(ConversationName::Group(_)));
-        SendHashes {
-            id: self.dedup.hash(&key),
-            conversation: self.conversations.hash(&key.conversation),
-            member: is_group.then(|| self.members.hash(&(key.conversation, key.sender))),
-        }
     }
 
     /// Whether everything the entry touches is in memory.

@@ -28,6 +28,7 @@
 //! often they were restarted; a refused command has changed nothing.
 
 mod account;
+mod ahead;
 mod apply;
 mod bot;
 mod change_body;

@@ -5,7 +5,8 @@
 
 use logstore::id::{ConversationId, ConversationName, TimeMs, UserId};
 
-use super::apply::{Accept, SendHashes, append};
+use super::ahead::SendKeys;
+use super::apply::{Accept, append};
 use super::in_group::check_pace;
 use super::{ConversationRow, MemberRow, MessageKey, ShardState};
 use crate::codec::SendView;
@@ -15,21 +16,21 @@ use crate::{Applied, Outcome, Refusal};
 pub(super) const RECORD_HEAD_BYTES: u64 = 72;
 
 impl ShardState {
-    pub(super) fn send(&mut self, send: &SendView<'_>, hashes: SendHashes, offset: u32, out: &mut Applied) -> Outcome {
-        self.try_send(send, hashes, offset, out).unwrap_or_else(Outcome::Refused)
+    pub(super) fn send(&mut self, send: &SendView<'_>, keys: &SendKeys, offset: u32, out: &mut Applied) -> Outcome {
+        self.try_send(send, keys, offset, out).unwrap_or_else(Outcome::Refused)
     }
 
     fn try_send(
         &mut self,
         send: &SendView<'_>,
-        hashes: SendHashes,
+        keys: &SendKeys,
         offset: u32,
         out: &mut Applied,
     ) -> Result<Outcome, Refusal> {
         let key = message_key(send);
         let MessageKey { conversation, sender, .. } = key;
         self.check_owned(conversation)?;
-        let known = self.dedup.find(hashes.id, &key);
+        let known = self.dedup.find(keys.id, &key);
         #[cfg(feature = "plants")]
         let known = known.filter(|_| !logstore::plants::is_planted(logstore::plants::Plant::SkipDedup));
         if let Some((stored, body_hash)) = known {
@@ -45,15 +46,17 @@ impl ShardState {
             return Err(Refusal::Malformed);
         }
         self.dedup.admit(key.id, self.own.time, send.checked_upto())?;
-        let row =
-            self.conversations.get_mut_hashed(hashes.conversation, &conversation).ok_or(Refusal::NoSuchConversation)?;
+        let row = self
+            .conversations
+            .get_mut_hashed(keys.conversation.hash, &conversation)
+            .ok_or(Refusal::NoSuchConversation)?;
         if row.is_importing() {
             return Err(Refusal::Importing);
         }
         if row.upkeep.is_some() && !self.dedup.is_inside(key.id) && !self.dedup.is_after(key.id, row.floor().time) {
             return Err(Refusal::Expired);
         }
-        let (member, mut has_draft) = (|| self.members.get(&(conversation, sender)), false);
+        let (member, mut has_draft) = (|| self.members.get_hashed(keys.member?.hash, &(conversation, sender)), false);
         let looked = || member().inspect(|member| has_draft = member.has_draft());
         authorise(conversation, sender, row, looked, self.own.time)?;
         let is_paced = check_pace(row, member, self.own.time)?;
@@ -70,7 +73,7 @@ impl ShardState {
             made_body: None,
         };
         let stored = append(&mut self.own, row, accept, out);
-        self.dedup.insert(hashes.id, &key, &stored, send.body_hash());
+        self.dedup.insert(keys.id, &key, &stored, send.body_hash());
         if is_paced {
             self.note_pace(conversation, sender);
         }

@@ -1,5 +1,6 @@
 //! Where state rows are: overlay generations above what is sealed, and the stage that brings keys to memory before apply.
 
+mod ahead;
 mod brought;
 pub mod cache;
 mod kept;
@@ -10,6 +11,7 @@ mod sharded;
 mod source;
 mod weigh;
 
+pub(crate) use ahead::{Sought, ask_for};
 pub use overlay::Table;
 pub use prefetch::{LoadJob, Loaded, Prefetch};
 pub use sealed::{RawScanned, SealedRows};

@@ -22,7 +22,7 @@ use hashbrown::hash_table::Entry;
 
 use super::kept::{Cached, sweep};
 use super::sharded::part_of;
-use super::{Sharded, Weigh};
+use super::{Sharded, Sought, Weigh};
 
 /// A part of fewer rows is not looked at, unless rows are to take less than so many would.
 const SWEEP_ROWS_MIN: usize = 32;
@@ -92,12 +92,11 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         self.hasher.hash_one(key)
     }
 
-    /// Brings near the rows that most likely belong to these hashes, in every layer; see `Sharded::touch`.
-    pub fn touch(&self, hashes: impl Iterator<Item = u64> + Clone, look: impl Fn(&K, &V) -> u64) -> u64 {
-        let frozen = self.frozen.iter().rev().map(Arc::as_ref);
-        let layers = std::iter::once(&self.current).chain(frozen);
-        let seen = layers.fold(0, |seen, layer| seen ^ layer.touch(hashes.clone(), &look));
-        seen ^ self.base.touch(hashes, |key, cached| look(key, &cached.row))
+    /// Notes where the rows most likely are that each of these seeks, if it seeks one. Layer by layer: see `Sharded::locate`.
+    pub(crate) fn locate<T>(&self, each: &mut [T], sought: impl Fn(&mut T) -> Option<&mut Sought>) {
+        self.current.locate(each, &sought);
+        self.frozen.iter().rev().for_each(|layer| layer.locate(each, &sought));
+        self.base.locate(each, &sought);
     }
 
     /// The row of a key.
@@ -113,8 +112,15 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
     where
         K: Borrow<Q>,
     {
-        let hash = self.hasher.hash_one(key);
-        let is_key = |k: &K| k.borrow() == key;
+        self.near_hashed(self.hasher.hash_one(key), |k| k.borrow() == key)
+    }
+
+    /// [`Table::get`] with the hash at hand.
+    pub fn get_hashed(&self, hash: u64, key: &K) -> Option<&V> {
+        self.near_hashed(hash, |k| k == key).flatten()
+    }
+
+    fn near_hashed(&self, hash: u64, is_key: impl Fn(&K) -> bool + Copy) -> Option<Option<&V>> {
         match self.current.get(hash, is_key) {
             Some(row) => Some(Some(row)),
             None => self.below(hash, is_key),
@@ -359,6 +365,18 @@ mod tests {
             rows.sort_unstable();
             prop_assert_eq!(rows, model.into_iter().collect::<Vec<_>>());
         }
+    }
+
+    #[test]
+    fn rows_are_located_in_whatever_layer_they_are() {
+        let mut table = Table::new(4);
+        table.lay_below(1, "below");
+        table.insert(2, "frozen");
+        table.freeze();
+        table.insert(3, "new");
+        let mut each = [1, 2, 3].map(|key| Sought::new(table.hash(&key)));
+        table.locate(&mut each, |sought| Some(sought));
+        assert!(each.iter().all(Sought::is_found));
     }
 
     #[test]

@@ -4,9 +4,12 @@
 //! thousand rows. What always holds: a row is in the part its hash names. Iteration order means nothing.
 
 use std::hash::{BuildHasher, Hash};
+use std::hint::black_box;
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
+
+use super::Sought;
 
 /// Rows by key; the caller hashes, so that one hash serves several maps.
 #[derive(Debug)]
@@ -38,23 +41,21 @@ impl<K: Eq, V> Sharded<K, V> {
         part.find(hash, |(key, _)| is_key(key)).map(|(_, value)| value)
     }
 
-    /// Looks, by `look`, at the rows that most likely belong to these hashes: no keys are compared, first tags are looked
-    /// at and then rows, so that nothing waits for one row before it asks memory for the next. What it returns is of no
-    /// use but to make sure that the rows are looked at.
-    pub fn touch(&self, hashes: impl Iterator<Item = u64> + Clone, look: impl Fn(&K, &V) -> u64) -> u64 {
+    /// Notes where the rows most likely are that are still sought; none is read, so no keys are compared. The tags of all are loaded first,
+    /// and nothing is made of them: then no load waits for another, and no wrong guess of the processor's throws away those behind it.
+    pub fn locate<T>(&self, each: &mut [T], sought: impl Fn(&mut T) -> Option<&mut Sought>) {
         if self.parts.is_empty() {
-            return 0;
+            return;
         }
         let part = |hash| &self.parts[part_of(hash, self.parts.len())];
-        let mut tags = 0;
-        for hash in hashes.clone() {
-            part(hash).find(hash, |_| {
-                tags += 1;
-                false
-            });
+        for sought in each.iter_mut().filter_map(&sought).filter(|sought| !sought.is_found()) {
+            black_box(part(sought.hash).iter_hash(sought.hash));
         }
-        let rows = hashes.filter_map(|hash| part(hash).find(hash, |_| true));
-        rows.fold(tags, |seen, (key, value)| seen ^ look(key, value))
+        for sought in each.iter_mut().filter_map(&sought).filter(|sought| !sought.is_found()) {
+            if let Some(row) = part(sought.hash).find(sought.hash, |_| true) {
+                sought.found(row);
+            }
+        }
     }
 
     /// The place of a key, taken or free; a resize asks `hasher` for the hashes of one part.

@@ -15,7 +15,7 @@
 //! what costs most: memory that was never touched. So part i of n is 1 + i/n times as large as the first one, and between
 //! two doublings of a part every other one doubles once, one after another.
 
-use crate::store::part_of;
+use crate::store::{ask_for, part_of};
 
 /// Small tables: at 10 million ids, 5,000 in each; doubling one takes some 25 µs where its memory is at hand.
 const PARTS: usize = 2048;
@@ -50,11 +50,19 @@ impl Index {
         Index { parts: (0..PARTS).map(|_| Part::default()).collect() }
     }
 
-    /// Brings near the line in which [`Index::find`] will begin and [`Index::insert`] will most likely end. What it
-    /// returns is of no use but to make sure that the line is looked at.
-    pub fn touch(&self, hash: u64) -> u32 {
+    /// Asks memory for the line in which [`Index::find`] will begin and [`Index::insert`] will most likely end.
+    pub fn ask(&self, hash: u64) {
         let part = &self.parts[part_of(hash, PARTS)];
-        part.lines.get(part.home(tag_of(hash))).map_or(0, |line| line.tags[0])
+        part.lines.get(part.home(tag_of(hash))).into_iter().for_each(ask_for);
+    }
+
+    /// When that line has come: for the next two, if it is full.
+    pub fn ask_further(&self, hash: u64) {
+        let part = &self.parts[part_of(hash, PARTS)];
+        let home = part.home(tag_of(hash));
+        if part.lines.get(home).is_some_and(Line::is_full) {
+            part.lines[home + 1..].iter().take(2).for_each(ask_for);
+        }
     }
 
     /// The first position under this hash that is the one looked for.

@@ -97,9 +97,14 @@ impl Dedup {
         self.hasher.hash_one(key)
     }
 
-    /// Brings near what [`Dedup::find`] will look at; see [`Index::touch`].
-    pub fn touch(&self, hash: u64) -> u32 {
-        self.index.touch(hash)
+    /// Asks memory for what [`Dedup::find`] will look at first.
+    pub fn ask(&self, hash: u64) {
+        self.index.ask(hash);
+    }
+
+    /// Some time after [`Dedup::ask`]: for what it will look at next.
+    pub fn ask_further(&self, hash: u64) {
+        self.index.ask_further(hash);
     }
 
     /// What became of a message whose id is in the window.
