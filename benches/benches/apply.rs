@@ -199,15 +199,21 @@ impl Shard {
         let mut spent = Duration::ZERO;
         for _ in 0..count {
             if self.index.is_multiple_of(GENERATION_ENTRIES) {
-                let begin = Instant::now();
-                self.apply_all(&[Command::Seal]);
-                self.state.release_published(self.state.generation() - 1);
-                spent += begin.elapsed();
+                spent += self.time_seal(true);
             }
             self.now.0 += STEADY_MS;
             spent += self.time(1, |shard, count| shard.sends(count, pick));
         }
         spent
+    }
+
+    fn time_seal(&mut self, is_published: bool) -> Duration {
+        let begin = Instant::now();
+        self.apply_all(&[Command::Seal]);
+        if is_published {
+            self.state.release_published(self.state.generation() - 1);
+        }
+        begin.elapsed()
     }
 
     fn apply_timed(&mut self, entries: &[Bytes]) -> Duration {
@@ -246,9 +252,7 @@ fn apply(c: &mut Criterion) {
         b.iter_custom(|iterations| {
             let mut spent = Duration::ZERO;
             for first in (0..iterations).step_by(GENERATION_ENTRIES as usize) {
-                let begin = Instant::now();
-                shard.apply_all(&[Command::Seal]);
-                spent += begin.elapsed();
+                spent += shard.time_seal(false);
                 spent +=
                     shard.time((iterations - first).min(GENERATION_ENTRIES), |shard, count| shard.sends(count, zipf));
             }
