@@ -37,8 +37,10 @@ pub async fn run(gateway: Arc<Gateway>, connection: Arc<Connection>) {
         if slots.is_empty() {
             return;
         }
+        // The first shard with news goes on in the same place: in a storm the next one is behind everybody else.
+        let mut place = follower.place(&gateway).await;
         futures::stream::iter(with_news(&gateway, &follower, slots).await)
-            .for_each_concurrent(ANSWERS_AT_ONCE, |slot| catch_up(&gateway, &follower, slot))
+            .for_each_concurrent(ANSWERS_AT_ONCE, |slot| catch_up(&gateway, &follower, slot, place.take()))
             .await;
     }
 }
@@ -63,7 +65,7 @@ impl Follower<'_> {
 
 /// Announces the connection on all these shards at once. Where it has missed nothing it is caught up by that; the others are returned.
 async fn with_news(gateway: &Gateway, follower: &Follower<'_>, slots: Vec<usize>) -> Vec<usize> {
-    let (connection, _place) = (follower.connection, follower.place(gateway).await);
+    let connection = follower.connection;
     let announce = |feed: &mut Feed| slots.iter().filter_map(|slot| feed.announce(*slot)).collect();
     let wishes: Vec<Wish> = connection.update(|s| s.feed.as_deref_mut().map(announce)).flatten().unwrap_or_default();
     let listener = Listener { gateway: gateway.id(), connection: connection.id() };
@@ -75,8 +77,10 @@ async fn with_news(gateway: &Gateway, follower: &Follower<'_>, slots: Vec<usize>
 }
 
 /// One shard, one round. Whatever fails leaves the shard wanted, for the next round.
-async fn catch_up(gateway: &Gateway, follower: &Follower<'_>, slot: usize) {
-    let mut place = follower.place(gateway).await;
+async fn catch_up<'a>(gateway: &'a Gateway, follower: &Follower<'_>, slot: usize, mut place: Place<'a>) {
+    if place.is_none() {
+        place = follower.place(gateway).await;
+    }
     let announced = follower.connection.update(|s| s.feed.as_mut().and_then(|feed| feed.announce(slot)));
     let Some(wish) = announced.flatten() else { return };
     match announce(gateway, follower, wish, &mut place).await {
