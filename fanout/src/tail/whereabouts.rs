@@ -57,6 +57,7 @@ impl Whereabouts {
     pub fn place(&self, shard: ShardId, users: &[UserId], hub: &Mutex<Hub>) {
         for &user in users {
             self.marks.set(user, shard);
+            // For each anew: thousands come with one entry, and an announcement waits for this lock while apply waits for it.
             let mut hub = hub.lock();
             let waiting = self.stripe(user).lock();
             for (listener, _) in waiting.get(&user).into_iter().flatten().filter(|(_, lanes)| lanes.has(shard)) {
