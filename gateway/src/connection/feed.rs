@@ -240,6 +240,11 @@ impl Feed {
         }
     }
 
+    /// Whether the reader lags: live entries of all shards are dropped.
+    pub fn lags(&self) -> bool {
+        self.lagging
+    }
+
     /// Whether pushes that are not part of the log may be queued.
     pub fn takes_hints(&self, out: &BytesMut) -> bool {
         !self.lagging && out.len() < self.bounds.outbound_bytes

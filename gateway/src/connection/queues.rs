@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use fanout::Limits;
 
+use super::Pullers;
+
 /// Less than this of a connection is not counted.
 const STEP_BYTES: usize = 4 << 10;
 /// What each may have while all together have too much. Whoever reads has less waiting, also in the busiest group.
@@ -17,13 +19,15 @@ pub struct Queues {
     bytes: AtomicUsize,
     bytes_max: usize,
     each_max: usize,
+    /// Those for whom nothing more is queued.
+    pub pullers: Pullers,
 }
 
 impl Queues {
     /// Nothing is queued yet.
     pub fn new(limits: &Limits) -> Queues {
         let (bytes_max, each_max) = (limits.outbound_total_bytes as usize, limits.outbound_bytes as usize);
-        Queues { bytes: AtomicUsize::new(0), bytes_max, each_max }
+        Queues { bytes: AtomicUsize::new(0), bytes_max, each_max, pullers: Pullers::new() }
     }
 
     /// Bytes that may be queued for one connection now.
@@ -100,6 +104,22 @@ mod tests {
         assert!(slow.collect(&mut writing).catch_up, "the log has what was not queued");
         assert_eq!(queues.allowance(), Limits::default().outbound_bytes as usize);
         assert!(!other.collect(&mut unread).catch_up, "who has little queued is told as before");
+    }
+
+    #[test]
+    fn who_lags_is_known_as_a_puller_until_he_has_read_or_is_gone() {
+        let queues = queues(4 << 10);
+        let (reads, goes, other) = (live(1, &queues), live(2, &queues), live(3, &queues));
+        [&reads, &goes].iter().for_each(|connection| give(connection, 1, 20 << 10));
+        [&reads, &goes, &other].iter().for_each(|connection| give(connection, 2, 0));
+        let pull = || [&reads, &goes, &other].map(|connection| queues.pullers.has(connection.id()));
+        assert_eq!(pull(), [true, true, false]);
+        reads.collect(&mut BytesMut::new());
+        assert_eq!(pull(), [true, true, false], "it is taken, not written");
+        assert!(reads.collect(&mut BytesMut::new()).catch_up);
+        assert_eq!(pull(), [false, true, false]);
+        goes.close(None);
+        assert!(queues.pullers.is_empty() && !queues.pullers.has(goes.id()), "the next one in his place reads");
     }
 
     #[test]

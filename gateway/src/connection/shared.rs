@@ -73,6 +73,8 @@ pub struct Shared {
     writing: usize,
     /// What of both is counted among all queues.
     counted: usize,
+    /// It is known among all as one that lags.
+    is_puller: bool,
     /// When the driver comes for what is queued.
     due: Due,
     closing: bool,
@@ -190,12 +192,22 @@ impl Connection {
         let before = shared.out.len();
         let result = act(&mut shared);
         shared.count(&self.queues);
+        self.note_lag(&mut shared);
         let known = if before == 0 { Due::Never } else { shared.due };
         if shared.out.len() == before || due <= known {
             return Some((result, Due::Never));
         }
         shared.due = due;
         Some((result, due))
+    }
+
+    fn note_lag(&self, shared: &mut Shared) {
+        let lags = shared.feed.as_ref().is_some_and(|feed| feed.lags());
+        match (std::mem::replace(&mut shared.is_puller, lags), lags) {
+            (false, true) => self.queues.pullers.add(self.id),
+            (true, false) => self.queues.pullers.remove(self.id),
+            _ => {}
+        }
     }
 
     /// Has the driver look at what is queued.
@@ -298,6 +310,7 @@ impl Connection {
         let mut orders = Orders { close: shared.closing, drain: shared.draining, catch_up: false };
         if let Some(feed) = &mut shared.feed {
             orders.catch_up = feed.drained(empty.len()) == super::feed::Then::CatchUp;
+            self.note_lag(&mut shared);
             let waited_for = !empty.is_empty();
             drop(shared);
             if waited_for {

@@ -17,7 +17,7 @@ use tokio::task::unconstrained;
 
 use super::Node;
 use crate::config::{Config, Size};
-use crate::connection::feed::{Bounds, Feed};
+use crate::connection::feed::{Bounds, Feed, Then};
 use crate::connection::{Connection, Due, SignedIn};
 use crate::session::{Entered, Gateway};
 use crate::wire::frame;
@@ -208,5 +208,31 @@ async fn the_last_of_a_crowd_hears_of_a_cursor_after_the_record_and_the_others_g
     }
     assert!(!takes_something(last.connection()), "he has got it");
     drop((members, last));
+    node.drain().await;
+}
+
+// On one thread, too.
+#[tokio::test]
+async fn who_reads_waits_for_nobody_who_lags_and_who_has_caught_up_is_given_records_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = node(dir.path()).await;
+    let gateway = &node.parts.gateway;
+    let mut members = attached(gateway).await;
+    members.sort_by_key(|member| member.connection().id());
+    let (lagging, reading) = members.split_at(CONNECTIONS - 10);
+    for member in lagging {
+        member.connection().update(|shared| shared.feed.as_mut().unwrap().give_way());
+    }
+    gateway.deliver(record(gateway, 1, RecordKind::TEXT, &members));
+    take_all(reading);
+
+    let back = lagging[0].connection();
+    back.update(|shared| assert_eq!(shared.feed.as_mut().unwrap().drained(0), Then::CatchUp));
+    gateway.catch_up(back);
+    caught_up(&lagging[..1]).await;
+    gateway.deliver(record(gateway, 2, RecordKind::TEXT, &members));
+    gateway.settle();
+    assert!(takes_something(back) && !takes_something(lagging[1].connection()));
+    drop(members);
     node.drain().await;
 }

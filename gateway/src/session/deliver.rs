@@ -21,7 +21,7 @@ use super::handout::{Handout, Part};
 use super::registry::Slab;
 use super::wake::Wakes;
 use crate::connection::feed::{Spot, Then};
-use crate::connection::{Connection, Due};
+use crate::connection::{Connection, Due, Pullers};
 use crate::wire::frame::{self, FLAG_PUSH};
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto, record};
@@ -110,7 +110,9 @@ pub(super) struct Outlet {
 impl Gateway {
     /// Gives every connection its records of a shard's next entry: a few at once, the others soon.
     pub(super) fn give(&self, slot: usize, index: LogIndex, records: Encoded<'_>) {
-        let entry = Part { index, records, patient: &records.patient() };
+        let (patient, reading) = (&records.patient(), records.without(self.registry.pullers()));
+        let pairs = reading.as_deref().unwrap_or(records.pairs);
+        let entry = Part { index, records: Encoded { pairs, ..records }, patient };
         let is_to_serve = self.hand_out(slot, Wakes::default(), |handout, giving| {
             handout.enter(entry, &mut |part| giving.give(part));
             !handout.is_settled() && !self.outlets[slot].is_served.swap(true, Ordering::AcqRel)
@@ -185,15 +187,28 @@ impl Giving<'_> {
         let (then, due) = queued.unwrap_or((Then::Nothing, Due::Never));
         self.wakes.note(connection, due);
         self.gateway.follow_up(connection, then);
-        // Whoever's account has changed hears of it in the system log.
-        if spots.clone().any(|spot| matches!(spot.conversation.name(), Some(ConversationName::System(_)))) {
+        if spots.clone().any(may_end_sessions) {
             self.gateway.check_session(connection);
         }
         self.given += spots.filter(|spot| spot.origin != connection.id()).count() as u64;
     }
 }
 
+/// Whoever's account has changed hears of it in the system log.
+fn may_end_sessions(spot: &Spot) -> bool {
+    matches!(spot.conversation.name(), Some(ConversationName::System(_)))
+}
+
 impl Encoded<'_> {
+    /// Its pairs without those of connections that would only drop them; `None` where that is not worth a copy.
+    fn without(&self, pullers: &Pullers) -> Option<Vec<(ConnectionId, u32)>> {
+        let matters = |of_one: &&[(ConnectionId, u32)]| {
+            !pullers.has(of_one[0].0) || of_one.iter().any(|pair| may_end_sessions(&self.spots[pair.1 as usize]))
+        };
+        let kept = || self.pairs.chunk_by(|a, b| a.0 == b.0).filter(matters).flatten().copied().collect();
+        (self.pairs.len() > CROWD && !pullers.is_empty()).then(kept)
+    }
+
     /// For each record whether it may wait for company: who comes and goes, and what somebody is called, is no news to the thousands of a large
     /// group. Empty: none may.
     fn patient(&self) -> Vec<bool> {

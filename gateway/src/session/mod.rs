@@ -11,4 +11,5 @@ mod wake;
 
 pub(crate) use gateway::Entered;
 pub use gateway::Gateway;
+pub(crate) use registry::{PLACES_MAX, place_of};
 pub use tokens::{Claims, Issued, Role, Tokens, Verifier};

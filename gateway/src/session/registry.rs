@@ -18,11 +18,16 @@ use hashbrown::HashMap;
 use logstore::id::{ConnectionId, UserId};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
-use crate::connection::{Connection, Queues};
+use crate::connection::{Connection, Pullers, Queues};
 
 const PLACE_BITS: u32 = 20;
 /// No gateway can have more connections than there are places.
-const PLACES_MAX: usize = 1 << PLACE_BITS;
+pub(crate) const PLACES_MAX: usize = 1 << PLACE_BITS;
+
+/// Where a connection is, or was.
+pub(crate) fn place_of(id: ConnectionId) -> usize {
+    id.0 as usize % PLACES_MAX
+}
 
 /// Every connection, and who is signed in on which.
 pub struct Registry {
@@ -43,8 +48,7 @@ pub struct Slab {
 impl Slab {
     /// The connection with this id, while it is here.
     pub fn get(&self, id: ConnectionId) -> Option<&Arc<Connection>> {
-        let place = (id.0 & (PLACES_MAX as u64 - 1)) as usize;
-        self.places.get(place)?.as_ref().filter(|connection| connection.id() == id)
+        self.places.get(place_of(id))?.as_ref().filter(|connection| connection.id() == id)
     }
 
     fn len(&self) -> usize {
@@ -94,9 +98,9 @@ impl Registry {
         }
         let mut slab = self.slab.write();
         if slab.get(connection).is_some() {
-            let place = (connection.0 & (PLACES_MAX as u64 - 1)) as u32;
-            slab.places[place as usize] = None;
-            slab.free.push(place);
+            let place = place_of(connection);
+            slab.places[place] = None;
+            slab.free.push(place as u32);
         }
     }
 
@@ -113,6 +117,11 @@ impl Registry {
     /// The connections, to be looked up; nobody can come or go meanwhile.
     pub fn read(&self) -> RwLockReadGuard<'_, Slab> {
         self.slab.read()
+    }
+
+    /// Those that lag.
+    pub fn pullers(&self) -> &Pullers {
+        &self.queues.pullers
     }
 
     /// The connection with this id.
