@@ -1,7 +1,8 @@
 //! `skein bench reconnect`: a gateway dies, and all its clients come back to another one at once.
 //!
 //! They are members of one group to which somebody goes on writing, so the checker sees whether anybody misses anything or hears it in
-//! another order. Beside them others, who were at the living gateway all the time, write to each other as before.
+//! another order. Beside them others, who were at the living gateway all the time, write to each other as before: the storm is all that
+//! differs between those of their messages that are compared.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use clap::Args as ClapArgs;
 use gateway::config::Config;
 use serde::Serialize;
 
-use super::beside::{Beside, BesideReport};
+use super::beside::{BesideReport, Turns, in_turns};
 use super::cpu::Cpu;
 use super::crowd::plan::Order;
 use super::crowd::{Arrival, Crowd, CrowdReport};
@@ -29,10 +30,12 @@ use crate::output::Globals;
 const GATE_SECONDS: f64 = 15.0;
 /// Connect and attach, for a second of CPU.
 const GATE_PER_CPU_S: f64 = 1000.0;
-/// p99 of those who stayed, during the storm over before.
+/// p99 of those who stayed, during the storm over before and after it.
 const GATE_BESIDE: f64 = 2.0;
-/// Seconds of load before the gateway dies.
-const WARMUP: f64 = 2.0;
+/// So much of the measured time has passed when the gateway dies.
+const DIES_AFTER: f64 = 0.25;
+/// From the last one's return until it is calm again.
+const SETTLES_NS: u64 = 500_000_000;
 
 /// Arguments.
 #[derive(ClapArgs, Clone, Debug)]
@@ -51,8 +54,8 @@ pub struct Args {
     /// Messages a second between those who stay
     #[arg(long, default_value_t = 500.0)]
     beside: f64,
-    /// Seconds of load after the gateway's death
-    #[arg(long, default_value_t = 15.0)]
+    /// Seconds measured; the gateway dies after a quarter of them
+    #[arg(long, default_value_t = 20.0)]
     seconds: f64,
     /// Another setting of all three: KEY=VALUE
     #[arg(long = "set", value_name = "KEY=VALUE")]
@@ -102,52 +105,65 @@ fn measure(args: &Args, target: &Target, cluster: &LocalCluster) -> Result<Repor
     let group = runtime.block_on(Group::create(target, args.members as usize))?;
     let mut crowd = Crowd::start(&group.plan(vec![dies.listen]), 1)?;
     crowd.connect(args.members as usize)?;
-    let mut stayed = Beside::alone(args.beside, args.seconds, target, &[lives.listen])?;
     crowd.tell(&Order::ComeBack { servers: vec![lives.listen], within_ms: args.within_ms })?;
 
     let load = Load { batch: 1, rate: Some(args.rate), window_frames: 1024 };
     let (owner, texts) = (std::slice::from_ref(&group.owner), Texts::open(None)?);
     let mut senders = Senders::connect(&[lives.listen], owner, vec![group.pair()], texts, load)?;
-    let window = Window::after(WARMUP, args.seconds);
-    eprintln!("bench: the gateway dies in {WARMUP} s");
-    // The living: when the other one died, and when the last of its clients was back.
-    let cpu = || Cpu::of_all(&[lives.pid, cluster.nodes[0].pid]);
-    let (mut died, mut killed) = (None, Ok(()));
-    let at_edges = || {
-        if died.is_none() {
-            died = Some((monotonic_ns(), cpu()));
-            killed = dies.kill();
-        }
-    };
-    let crowd_back = &mut crowd;
-    let (back, used) = std::thread::scope(|scope| {
-        let others = stayed.run(scope, window);
-        let back = scope.spawn(move || Ok::<_, anyhow::Error>((crowd_back.come_back(args.members.into())?, cpu())));
-        senders.run(window, at_edges, None)?;
-        others.join().map_err(|_| anyhow::anyhow!("the load beside panicked"))??;
-        back.join().map_err(|_| anyhow::anyhow!("waiting for the crowd panicked"))?
+    eprintln!("bench: the gateway dies after {} s", args.seconds * DIES_AFTER);
+    let mut storm = None;
+    let stayed = in_turns((args.beside, args.seconds), target, &[lives.listen], |window| {
+        std::thread::scope(|scope| {
+            let writes = scope.spawn(|| senders.run(window, || (), None));
+            let made = Storm::make(cluster, &mut crowd, args.members, window);
+            writes.join().map_err(|_| anyhow::anyhow!("who writes to the group panicked"))??;
+            Ok(storm.insert(made?).turns(window))
+        })
     })?;
-    killed?;
-    let Some((died_ns, before)) = died else { return Err(anyhow::anyhow!("the gateway was not killed").into()) };
+    let storm = storm.expect("there would be no turns without it");
     let received = crowd.finish(senders.counts().acked)?;
-    let seconds = Duration::from_nanos(back.last_ns.saturating_sub(died_ns)).as_secs_f64();
-    Ok(report(args, &back, seconds, used.since(&before), (senders.counts(), &received), stayed.report()))
+    Ok(report(args, &storm, (senders.counts(), &received), stayed))
 }
 
-fn report(
-    args: &Args,
-    back: &Arrival,
-    all_caught_up_s: f64,
+/// From a gateway's death until the last of its clients was back.
+struct Storm {
+    died_ns: u64,
+    back: Arrival,
+    /// Of the living.
     used: Cpu,
-    (counts, received): (&Counts, &CrowdReport),
-    stayed: BesideReport,
-) -> Report {
+}
+
+impl Storm {
+    /// Kills the first gateway when it is time, and waits for its clients.
+    fn make(cluster: &LocalCluster, crowd: &mut Crowd, members: u32, window: Window) -> anyhow::Result<Storm> {
+        let dies_ns = window.from_ns + ((window.to_ns - window.from_ns) as f64 * DIES_AFTER) as u64;
+        std::thread::sleep(Duration::from_nanos(dies_ns.saturating_sub(monotonic_ns())));
+        let cpu = || Cpu::of_all(&[cluster.gateways[1].pid, cluster.nodes[0].pid]);
+        let (died_ns, before) = (monotonic_ns(), cpu());
+        cluster.gateways[0].kill()?;
+        let back = crowd.come_back(members.into())?;
+        Ok(Storm { died_ns, back, used: cpu().since(&before) })
+    }
+
+    /// What of the measured time was calm, and what was not.
+    fn turns(&self, window: Window) -> Turns {
+        let calm_ns = (self.back.last_ns + SETTLES_NS).min(window.to_ns);
+        Turns {
+            alone: vec![Window { to_ns: self.died_ns.min(calm_ns), ..window }, Window { from_ns: calm_ns, ..window }],
+            beside: vec![Window { from_ns: self.died_ns, to_ns: self.back.last_ns }],
+        }
+    }
+}
+
+fn report(args: &Args, storm: &Storm, (counts, received): (&Counts, &CrowdReport), stayed: BesideReport) -> Report {
+    let Storm { died_ns, back, used } = storm;
+    let all_caught_up_s = Duration::from_nanos(back.last_ns.saturating_sub(*died_ns)).as_secs_f64();
     let found = received.findings;
     let attaches_per_cpu_s = back.members as f64 / used.seconds();
     let gates = vec![
         Gate::at_most("seconds until all are caught up", all_caught_up_s, GATE_SECONDS),
         Gate::at_least("attaches/s of CPU", attaches_per_cpu_s, GATE_PER_CPU_S),
-        Gate::at_most("p99 of who stayed over before", stayed.ratio, GATE_BESIDE),
+        Gate::at_most("p99 of who stayed over before and after", stayed.ratio, GATE_BESIDE),
     ];
     Report {
         members: args.members,
