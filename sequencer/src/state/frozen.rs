@@ -127,6 +127,8 @@ impl FrozenGeneration {
             (Key::Erased(erasure.user), row.encode())
         }));
         notes.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        // State does not know what a recall names: it may be an edit, which goes with its message, too.
+        notes.dedup();
         notes.into_iter().map(|(key, value)| (key.encode(), Some(value)))
     }
 

@@ -147,6 +147,31 @@ fn a_large_group_hears_of_reactions_when_they_are_counted() {
 }
 
 #[test]
+fn an_edit_that_is_recalled_by_itself_and_with_its_message_is_noted_once() {
+    let (mut log, group) = log(&[10, 11]);
+    log.stored(edit(group, 10, 2, id_at(BEGIN, 2)));
+    log.stored(send(group, 10, id_at(BEGIN, 3), "x"));
+    log.state.keep_frozen();
+    for (seq, ordinal) in [(3, 2), (2, 1)] {
+        log.stored(Command::Recall(Recall {
+            conversation: group,
+            actor: UserId(10),
+            request: id_at(BEGIN, 10 + seq),
+            checked_upto: 0,
+            seq: SeqId(seq),
+            ordinal: Ordinal(ordinal),
+            sender: UserId(10),
+            by_operator: false,
+        }));
+    }
+    log.seal_after(1);
+    let frozen = log.state.frozen(log.state.generation() - 1).unwrap();
+    let keys = frozen.delta().map(|(key, _)| Key::decode(&key).unwrap());
+    let notes: Vec<_> = keys.filter(|key| matches!(key, Key::Recalled(..))).collect();
+    assert_eq!(notes, [2, 3].map(|seq| Key::recalled(group, SeqId(seq))));
+}
+
+#[test]
 fn a_recall_leaves_notes_of_every_edit_for_merges() {
     let (mut log, group) = log(&[10, 11]);
     log.stored(edit(group, 10, 2, id_at(BEGIN, 2)));
