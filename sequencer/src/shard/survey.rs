@@ -15,6 +15,8 @@ use crate::{Error, Result, runtime};
 
 /// About so many users are found in one step.
 const USERS_AT_ONCE: usize = 1024;
+/// And no more classes are looked for: each is picked out of some hundred users, however few it has.
+const CLASSES_AT_ONCE: usize = 32;
 
 /// One under way.
 pub struct Survey {
@@ -23,7 +25,7 @@ pub struct Survey {
 }
 
 enum Step {
-    /// This part of memory.
+    /// This class of the users in memory.
     Memory(usize),
     /// Sealed rows above this key.
     Sealed(Option<Bytes>),
@@ -41,7 +43,7 @@ impl Survey {
     /// Some more, of whom some may have been found before; `None` when that was all. Fails if sealed rows cannot be read.
     pub async fn next(&mut self) -> Result<Option<Vec<UserId>>> {
         let (users, next) = match &self.next {
-            Step::Memory(part) => self.in_memory(*part),
+            Step::Memory(class) => self.in_memory(*class),
             Step::Sealed(after) => self.sealed(after.clone()).await?,
             Step::Done => return Ok(None),
         };
@@ -49,16 +51,16 @@ impl Survey {
         Ok(Some(users))
     }
 
-    fn in_memory(&self, mut part: usize) -> (Vec<UserId>, Step) {
-        let (state, mut users) = (&self.core.read().0, Vec::new());
-        while users.len() < USERS_AT_ONCE {
-            match state.placed_in(part) {
+    fn in_memory(&self, first: usize) -> (Vec<UserId>, Step) {
+        let (state, mut users, mut class) = (&self.core.read().0, Vec::new(), first);
+        while users.len() < USERS_AT_ONCE && class < first + CLASSES_AT_ONCE {
+            match state.placed_in(class) {
                 Some(found) => users.extend(found),
                 None => return (users, if state.is_whole() { Step::Done } else { Step::Sealed(None) }),
             }
-            part += 1;
+            class += 1;
         }
-        (users, Step::Memory(part))
+        (users, Step::Memory(class))
     }
 
     async fn sealed(&self, after: Option<Bytes>) -> Result<(Vec<UserId>, Step)> {

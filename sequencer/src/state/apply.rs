@@ -191,10 +191,18 @@ impl ShardState {
     /// of them do, the more steps an entry takes.
     fn fold_step(&mut self) {
         let kept = self.frozen_kept();
-        let waiting = self.conversations.layers().saturating_sub(kept + 1);
+        let waiting = self.layers().saturating_sub(kept + 1);
         for _ in 0..1 << waiting.min(FOLD_DOUBLINGS_MAX) {
             self.fold_once(kept);
         }
+    }
+
+    /// Frozen generations of the table that has most: one with more rows takes more steps.
+    fn layers(&self) -> usize {
+        let conversations = [self.conversations.layers(), self.members.layers(), self.index.frozen_count()];
+        let messages = [self.changes.layers(), self.reactors.layers(), self.media.layers(), self.uploads.layers()];
+        let people = [self.users.layers(), self.names.layers(), self.relations.layers(), self.tokens.layers()];
+        conversations.into_iter().chain(messages).chain(people).max().unwrap_or_default()
     }
 
     fn fold_once(&mut self, kept: usize) {
@@ -279,7 +287,7 @@ pub(super) fn append(own: &mut OwnRow, row: &mut ConversationRow, accept: Accept
 
 #[cfg(test)]
 mod tests {
-    use logstore::id::TimeMs;
+    use logstore::id::{ClientMsgId, TimeMs, UserId};
 
     use super::*;
     use crate::BatchBuilder;
@@ -296,10 +304,14 @@ mod tests {
         let mut state = ShardState::new(ShardId(1));
         let table = vec![(Bucket(0), Bucket(u16::MAX), ShardId(1))];
         apply(&mut state, &Command::Init { history: HistoryId(1), incarnation: 1, table_epoch: 1, table });
-        for _ in 0..100 {
-            (0..40).for_each(|_| apply(&mut state, &Command::Probe));
+        for n in 1..100 {
+            let (creator, members) = (UserId(1), (1..=500).map(UserId).collect());
+            let (group, request) = (ConversationId::group(n), ClientMsgId(1 << 80 | u128::from(n)));
+            apply(&mut state, &Command::GroupCreate { group, creator, request, name: "many".into(), members });
+            assert!(state.member(group, UserId(500)).is_some());
+            (0..10).for_each(|_| apply(&mut state, &Command::Probe));
             apply(&mut state, &Command::Seal);
-            assert!(state.conversations.layers() <= 8, "{} layers to look through", state.conversations.layers());
+            assert!(state.layers() <= 8, "{} layers to look through", state.layers());
         }
     }
 }

@@ -6,6 +6,7 @@
 //! until a layer goes that has more of him.
 
 use std::collections::VecDeque;
+use std::hash::BuildHasher;
 use std::sync::Arc;
 
 use hashbrown::DefaultHashBuilder;
@@ -14,9 +15,9 @@ use smallvec::SmallVec;
 
 use crate::store::{Sharded, Table, Weigh};
 
-/// Parts of each map of a layer.
+/// Most parts of each map of a layer.
 const PARTS: usize = 1024;
-/// Parts of the places that are kept: few, so that those of somebody with thousands of conversations fit into one.
+/// Most parts of the places that are kept: few, so that those of somebody with thousands of conversations fit into one.
 const KEPT_PARTS: usize = 32;
 
 /// The conversations of a user. Most have one on a shard, if any: it is where it is looked for.
@@ -61,6 +62,10 @@ impl Layer {
             self.users.or_default(hasher, conversation).push(user);
         }
         self.conversations.or_default(hasher, user).push(conversation);
+    }
+
+    fn parts(&self) -> usize {
+        self.users.parts().max(self.conversations.parts())
     }
 
     /// Moves one part of another layer here.
@@ -131,10 +136,10 @@ impl MemberIndex {
         self.layers().filter_map(move |layer| layer.conversations.find(&self.hasher, &user)).flatten().copied()
     }
 
-    /// The users of one part whose rows it knows of, once for each layer; `None`: there is no such part.
-    pub(super) fn users_in(&self, part: usize) -> Option<impl Iterator<Item = UserId>> {
-        let tables = self.layers().filter_map(move |layer| layer.conversations.part(part));
-        (part < PARTS).then(|| tables.flatten().map(|(user, _)| *user))
+    /// The users of one class whose rows it knows of, once for each layer; `None`: there is no such class.
+    pub(super) fn users_in(&self, class: usize) -> Option<impl Iterator<Item = UserId>> {
+        let hash = |user: &UserId| self.hasher.hash_one(user);
+        (class < PARTS).then(|| self.layers().flat_map(move |layer| layer.conversations.keys_of(class, hash)).copied())
     }
 
     /// His other conversations, if they are kept.
@@ -150,6 +155,11 @@ impl MemberIndex {
     /// What is kept takes about so many bytes at most.
     pub(super) fn keep_at_most(&mut self, bytes: usize) {
         self.sealed.keep_at_most(bytes);
+    }
+
+    /// How many frozen generations there are.
+    pub(super) fn frozen_count(&self) -> usize {
+        self.frozen.len()
     }
 
     /// Ends the current generation.
@@ -175,7 +185,7 @@ impl MemberIndex {
             None => oldest.drop_part(self.fold_next).for_each(|user| self.sealed.forget(&user)),
         }
         self.fold_next += 1;
-        if self.fold_next == PARTS {
+        if self.fold_next >= oldest.parts() {
             self.frozen.pop_front();
             self.fold_next = 0;
         }
@@ -219,10 +229,11 @@ mod tests {
         for group in [one, two, three] {
             index.enter(group, UserId(7));
             index.enter(group, UserId(group.0 as u64));
+            (100..200).for_each(|user| index.enter(ConversationId::system(UserId(user)), UserId(user)));
             index.freeze();
         }
-        (0..PARTS / 2).for_each(|_| index.fold_step(2));
-        assert!(index.frozen(2).is_none(), "half of it is folded");
+        index.fold_step(2);
+        assert!(index.frozen(2).is_none(), "a part of it is folded");
         assert_eq!(told(&index, 7), [one, two, three]);
         (0..4 * PARTS).for_each(|_| index.fold_step(1));
         assert_eq!(told(&index, 7), [one, two, three]);
@@ -235,7 +246,7 @@ mod tests {
                 .into_iter()
                 .collect::<Vec<_>>()
         );
-        assert_eq!(index.frozen(0).unwrap().places().count(), 2);
+        assert_eq!(index.frozen(0).unwrap().places().count(), 102);
         drop(index.let_go_of_base());
         assert_eq!(told(&index, 7), [three]);
         index.enter(one, UserId(9));

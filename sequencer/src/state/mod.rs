@@ -324,10 +324,10 @@ impl ShardState {
         conversations.filter_map(move |conversation| Some((conversation, self.member(conversation, user)?)))
     }
 
-    /// Users who have a row that memory knows the place of, in parts from 0 on, some more than once; `None` beyond the last part. A user
+    /// Users who have a row that memory knows the place of, in classes from 0 on, some more than once; `None` beyond the last. A user
     /// is always in the same one.
-    pub(crate) fn placed_in(&self, part: usize) -> Option<impl Iterator<Item = UserId>> {
-        self.index.users_in(part)
+    pub(crate) fn placed_in(&self, class: usize) -> Option<impl Iterator<Item = UserId>> {
+        self.index.users_in(class)
     }
 
     /// An account, if this is its home.

@@ -15,6 +15,6 @@ pub(crate) use ahead::{Sought, ask_for};
 pub use overlay::Table;
 pub use prefetch::{LoadJob, Loaded, Prefetch};
 pub use sealed::{RawScanned, SealedRows};
-pub(crate) use sharded::{Sharded, part_of};
+pub(crate) use sharded::{Sharded, class_of};
 pub use source::{NothingSealed, Row, Scanned, StateSource};
 pub use weigh::Weigh;

@@ -20,14 +20,8 @@ use std::sync::Arc;
 use hashbrown::DefaultHashBuilder;
 use hashbrown::hash_table::Entry;
 
-use super::kept::{Cached, sweep};
-use super::sharded::part_of;
+use super::kept::{Cached, Sweeper};
 use super::{Sharded, Sought, Weigh};
-
-/// A part of fewer rows is not looked at, unless rows are to take less than so many would.
-const SWEEP_ROWS_MIN: usize = 32;
-/// A hash table this empty is not used again: it was made for a burst.
-const SPARE_OVER_USED: usize = 8;
 
 /// Rows of one kind by key.
 #[derive(Debug)]
@@ -40,46 +34,38 @@ pub struct Table<K, V> {
     fold_next: usize,
     base: Sharded<K, Cached<V>>,
     loaded: Sharded<K, Option<V>>,
-    /// Parts of layers that were folded down, empty: the next generation begins in memory that is there.
-    spare: Sharded<K, V>,
-    /// What each part of `base` may take.
-    part_bytes_max: usize,
-    /// So many rows in a part of `base` are worth another look at what they take.
-    sweep_at: Vec<usize>,
-    /// A part of fewer rows than this is not worth it.
-    rows_min: usize,
-    has_evicted: bool,
+    /// Whether the oldest frozen layer keeps its memory when it is folded.
+    is_reused: bool,
+    /// A layer that was folded down, empty: the next generation begins in memory that is there.
+    spare: Option<Sharded<K, V>>,
+    sweeper: Sweeper,
 }
 
 impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
-    /// An empty table whose layers have `parts` parts each, a power of two: about one for a thousand rows expected.
+    /// An empty table whose layers have at most so many parts each, a power of two: about one for a thousand rows expected.
     /// It keeps every row.
-    pub fn new(parts: usize) -> Table<K, V> {
+    pub fn new(parts_max: usize) -> Table<K, V> {
         Table {
             hasher: DefaultHashBuilder::default(),
-            current: Sharded::new(parts),
+            current: Sharded::new(parts_max),
             frozen: VecDeque::new(),
             fold_next: 0,
-            base: Sharded::new(parts),
-            loaded: Sharded::new(parts),
-            spare: Sharded::new(parts),
-            part_bytes_max: usize::MAX,
-            sweep_at: vec![SWEEP_ROWS_MIN; parts],
-            rows_min: SWEEP_ROWS_MIN,
-            has_evicted: false,
+            base: Sharded::new(parts_max),
+            loaded: Sharded::new(parts_max),
+            is_reused: false,
+            spare: None,
+            sweeper: Sweeper::new(),
         }
     }
 
     /// From now on sealed rows are kept only as far as they take about this many bytes.
     pub fn keep_at_most(&mut self, bytes: usize) {
-        self.part_bytes_max = bytes / self.base.parts();
-        self.rows_min = (self.part_bytes_max / size_of::<(K, Cached<V>)>()).clamp(1, SWEEP_ROWS_MIN);
-        self.sweep_at.fill(self.rows_min);
+        self.sweeper.bytes_max = bytes;
     }
 
     /// Whether a row was ever let go of.
     pub fn has_evicted(&self) -> bool {
-        self.has_evicted
+        self.sweeper.has_evicted
     }
 
     /// How many frozen generations there are: each is one more place to look.
@@ -176,8 +162,7 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
 
     /// Ends the current generation: it is frozen, and the next one begins empty.
     pub fn freeze(&mut self) {
-        let parts = self.current.parts();
-        let next = std::mem::replace(&mut self.spare, Sharded::new(parts));
+        let next = self.spare.take().unwrap_or_else(|| self.current.another());
         self.frozen.push_back(Arc::new(std::mem::replace(&mut self.current, next)));
     }
 
@@ -207,22 +192,23 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
             return;
         }
         let Some(oldest) = self.frozen.front_mut().and_then(Arc::get_mut) else { return };
-        let part = self.fold_next;
-        let mut rows = oldest.take_part(part);
-        let spare = rows.capacity() <= SPARE_OVER_USED * rows.len();
+        if self.fold_next == 0 {
+            self.is_reused = oldest.is_well_used();
+        }
+        let (mut rows, mut new) = (oldest.take_part(self.fold_next), 0);
         for (key, row) in rows.drain() {
             let hash = self.hasher.hash_one(&key);
-            self.base.insert(hash, key, Cached::new(row), |k| self.hasher.hash_one(k));
+            new += usize::from(self.base.insert(hash, key, Cached::new(row), |k| self.hasher.hash_one(k)).is_none());
         }
-        if spare {
-            self.spare.put_part(part, rows);
+        if self.is_reused && self.fold_next < oldest.parts() {
+            *oldest.part_at(self.fold_next) = rows;
         }
-        self.sweep_if_grown(part);
         self.fold_next += 1;
-        if self.fold_next == self.base.parts() {
-            self.frozen.pop_front();
+        if self.fold_next >= oldest.parts() {
+            self.spare = self.frozen.pop_front().filter(|_| self.is_reused).and_then(Arc::into_inner);
             self.fold_next = 0;
         }
+        self.make_room(new);
     }
 
     /// Takes in what is below memory for a key (`None`: nothing is). Rows above hide it.
@@ -254,7 +240,7 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
 
     fn cache(&mut self, hash: u64, key: K, row: V) {
         self.base.insert(hash, key, Cached::new(row), |k| self.hasher.hash_one(k));
-        self.sweep_if_grown(part_of(hash, self.base.parts()));
+        self.make_room(1);
     }
 
     /// A look below the current generation.
@@ -262,27 +248,13 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         below(&self.frozen, &self.base, &self.loaded, hash, is_key)
     }
 
-    /// Lets go of rows of a part that takes too much.
-    fn sweep_if_grown(&mut self, part: usize) {
-        let rows = self.base.part(part).map_or(0, |rows| rows.len());
-        if self.part_bytes_max == usize::MAX || rows < self.sweep_at[part] {
-            return;
-        }
-        self.pinned_are_as_new(part);
-        if let Some(rows) = self.base.part_at(part) {
-            self.has_evicted |= sweep(rows, self.part_bytes_max);
-            self.sweep_at[part] = self.rows_min.max(rows.len() + rows.len() / 8);
-        }
-    }
-
-    /// What is pinned takes over the values above it, which may go now.
-    fn pinned_are_as_new(&mut self, part: usize) {
-        let Some(pinned) = self.loaded.part_at(part) else { return };
-        for (key, row) in pinned.iter_mut() {
-            if let Some(newer) = self.base.get(self.hasher.hash_one(&*key), |k| k == key) {
-                *row = Some(newer.row.clone());
+    /// For so many rows that are new in `base`. What is pinned takes over the value of one that goes.
+    fn make_room(&mut self, new: usize) {
+        self.sweeper.make_room(&mut self.base, new, |key, row| {
+            if let Some(pinned) = self.loaded.get_mut(self.hasher.hash_one(key), key) {
+                *pinned = Some(row.clone());
             }
-        }
+        });
     }
 }
 
@@ -497,9 +469,9 @@ mod tests {
         let mut table = Table::new(4);
         (0..1000).for_each(|key| table.insert(key, key));
         settle(&mut table);
-        assert!(table.current.part(0).is_none(), "there was none to take over");
+        assert_eq!(table.current.parts(), 0, "there was none to take over");
         table.freeze();
-        assert!(table.current.part(0).is_some_and(|part| part.is_empty() && part.capacity() >= 200));
+        assert!(table.current.iter().count() == 0 && table.current.part_at(0).capacity() >= 200);
         assert_eq!(table.get(&7), Some(&7));
     }
 }

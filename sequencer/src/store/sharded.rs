@@ -1,66 +1,101 @@
-//! A hash map in many small tables.
+//! A hash map in tables of some hundred rows, which become more one at a time: linear hashing (Litwin, VLDB 1980).
 //!
-//! One table of millions of rows stops apply for 70-350 ms when it doubles; here a resize touches one part, some
-//! thousand rows. What always holds: a row is in the part its hash names. Iteration order means nothing.
+//! ```text
+//!   class ends in   000  01  10  11  100        five parts: the first has been split,
+//!   part              0   1   2   3    4        and the second is next
+//! ```
+//!
+//! One table of millions of rows stops apply for 70-350 ms when it doubles; here a split or a resize touches one part. And a thousand tables for
+//! a few rows each are slow to look into: where each begins is one more wait for memory.
+//!
+//! What always holds: a row is in the part its hash names. Iteration order means nothing.
 
 use std::hash::{BuildHasher, Hash};
-use std::hint::black_box;
+use std::hint::{black_box, select_unpredictable};
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
 use super::Sought;
 
+/// Rows for each part, until there may be no more parts: to split one, or to fold it, takes a fraction of a millisecond. Few in tests.
+const PART_ROWS: usize = if cfg!(test) { 8 } else { 768 };
+/// A map this empty is not used again: it was made for a burst.
+const ROOM_OVER_USED: usize = 8;
+
 /// Rows by key; the caller hashes, so that one hash serves several maps.
 #[derive(Debug)]
 pub(crate) struct Sharded<K, V> {
     /// Empty until the first row comes: a map that is never used costs nothing.
     parts: Vec<HashTable<(K, V)>>,
+    /// The parts there will be when each of this round is split: a power of two.
+    round: usize,
     parts_max: usize,
+    /// So many keys may be given a place before the rows are counted again.
+    until_counted: usize,
 }
 
-/// Which of `parts` (a power of two) a hash belongs to. These bits are neither those that choose a slot inside a
+/// Which of `classes` (a power of two) a hash belongs to. These bits are neither those that choose a slot inside a
 /// hashbrown table (the lowest) nor those of its tags (the highest seven).
-pub(crate) fn part_of(hash: u64, parts: usize) -> usize {
-    (hash >> 40) as usize & (parts - 1)
+#[inline]
+pub(crate) fn class_of(hash: u64, classes: usize) -> usize {
+    (hash >> 40) as usize & (classes - 1)
 }
 
 impl<K: Eq, V> Sharded<K, V> {
-    /// An empty map of `parts` parts, a power of two.
-    pub fn new(parts: usize) -> Sharded<K, V> {
-        assert!(parts.is_power_of_two());
-        Sharded { parts: Vec::new(), parts_max: parts }
+    /// An empty map that grows to `parts_max` parts, a power of two; from then on its parts grow.
+    pub fn new(parts_max: usize) -> Sharded<K, V> {
+        assert!(parts_max.is_power_of_two());
+        Sharded { parts: Vec::new(), round: 1, parts_max, until_counted: 0 }
+    }
+
+    /// An empty one like this.
+    pub fn another(&self) -> Sharded<K, V> {
+        Sharded::new(self.parts_max)
     }
 
     /// The row of a key.
     pub fn get(&self, hash: u64, is_key: impl Fn(&K) -> bool) -> Option<&V> {
-        if self.parts.is_empty() {
-            return None;
-        }
-        let part = &self.parts[part_of(hash, self.parts.len())];
-        part.find(hash, |(key, _)| is_key(key)).map(|(_, value)| value)
+        self.part_of(hash)?.find(hash, |(key, _)| is_key(key)).map(|(_, value)| value)
     }
 
-    /// Notes where the rows most likely are that are still sought; none is read, so no keys are compared. The tags of all are loaded first,
-    /// and nothing is made of them: then no load waits for another, and no wrong guess of the processor's throws away those behind it.
+    /// The row of a key, for writing.
+    pub fn get_mut(&mut self, hash: u64, key: &K) -> Option<&mut V> {
+        self.part_of_mut(hash)?.find_mut(hash, |(k, _)| k == key).map(|(_, value)| value)
+    }
+
+    /// Begins to load the tags among which a hash is looked for. Nothing is made of them: so no load waits for another, and no wrong guess of
+    /// the processor's throws away those behind it.
+    #[inline]
+    pub fn ask_for_tags(&self, hash: u64) {
+        if let Some(part) = self.part_of(hash) {
+            black_box(part.iter_hash(hash));
+        }
+    }
+
+    /// Notes where the rows most likely are that are still sought, after asking for the tags of all.
     pub fn locate<T>(&self, each: &mut [T], sought: impl Fn(&mut T) -> Option<&mut Sought>) {
         if self.parts.is_empty() {
             return;
         }
-        let part = |hash| &self.parts[part_of(hash, self.parts.len())];
         for sought in each.iter_mut().filter_map(&sought).filter(|sought| !sought.is_found()) {
-            black_box(part(sought.hash).iter_hash(sought.hash));
+            self.ask_for_tags(sought.hash);
         }
         for sought in each.iter_mut().filter_map(&sought).filter(|sought| !sought.is_found()) {
-            if let Some(row) = part(sought.hash).find(sought.hash, |_| true) {
+            if let Some(row) = self.likely(sought.hash) {
                 sought.found(row);
             }
         }
     }
 
-    /// The place of a key, taken or free; a resize asks `hasher` for the hashes of one part.
+    /// The place of a key, taken or free; a split or a resize asks `hasher` for the hashes of one part.
     pub fn entry<'a>(&'a mut self, hash: u64, key: &K, hasher: impl Fn(&K) -> u64) -> Entry<'a, (K, V)> {
-        self.part_mut(hash).entry(hash, |(k, _)| k == key, |(k, _)| hasher(k))
+        if self.until_counted == 0 {
+            self.grow(&hasher);
+        }
+        self.until_counted -= 1;
+        let part = self.number(class_of(hash, self.round));
+        self.parts[part].entry(hash, |(k, _)| k == key, |(k, _)| hasher(k))
     }
 
     /// Sets the row of a key; returns the one that was there.
@@ -96,10 +131,7 @@ impl<K: Eq, V> Sharded<K, V> {
 
     /// Removes the row of a key.
     pub fn remove(&mut self, hash: u64, key: &K) -> Option<V> {
-        if self.parts.is_empty() {
-            return None;
-        }
-        let found = self.part_mut(hash).find_entry(hash, |(k, _)| k == key);
+        let found = self.part_of_mut(hash)?.find_entry(hash, |(k, _)| k == key);
         found.ok().map(|taken| taken.remove().0.1)
     }
 
@@ -108,41 +140,113 @@ impl<K: Eq, V> Sharded<K, V> {
         self.parts.iter().flat_map(|part| part.iter())
     }
 
+    /// The keys of one of as many classes as there can be parts. A key never changes its class, nor has it another in a map like this.
+    pub fn keys_of(&self, class: usize, hasher: impl Fn(&K) -> u64) -> impl Iterator<Item = &K> {
+        let rows = self.parts.get(self.number(class % self.round)).into_iter().flatten();
+        rows.map(|(key, _)| key).filter(move |key| class_of(hasher(key), self.parts_max) == class)
+    }
+
+    /// How many parts there are.
+    pub fn parts(&self) -> usize {
+        self.parts.len()
+    }
+
     /// Takes one part out whole; nothing is left of it here.
     pub fn take_part(&mut self, part: usize) -> HashTable<(K, V)> {
         self.parts.get_mut(part).map(std::mem::take).unwrap_or_default()
     }
 
-    /// Puts a part in the place of one that was taken out.
-    pub fn put_part(&mut self, part: usize, rows: HashTable<(K, V)>) {
-        self.create_parts();
-        self.parts[part] = rows;
+    /// One of the parts, for writing.
+    pub fn part_at(&mut self, part: usize) -> &mut HashTable<(K, V)> {
+        &mut self.parts[part]
     }
 
-    /// One part; `None` as long as no row has come.
-    pub fn part(&self, part: usize) -> Option<&HashTable<(K, V)>> {
-        self.parts.get(part)
+    /// A part has one of so many keys.
+    pub fn one_in(&self, part: usize) -> usize {
+        let half = self.round / 2;
+        if part < half && part + half >= self.parts.len() { half } else { self.round }
     }
 
-    /// One part, for writing.
-    pub fn part_at(&mut self, part: usize) -> Option<&mut HashTable<(K, V)>> {
+    /// Whether its memory is worth keeping for as many rows.
+    pub fn is_well_used(&self) -> bool {
+        let sum = |of: fn(&HashTable<(K, V)>) -> usize| self.parts.iter().map(of).sum::<usize>();
+        sum(HashTable::capacity) <= ROOM_OVER_USED * sum(HashTable::len)
+    }
+
+    /// The first row with the tag of a hash; none is read, so no keys are compared.
+    #[inline]
+    fn likely(&self, hash: u64) -> Option<&(K, V)> {
+        self.part_of(hash)?.find(hash, |_| true)
+    }
+
+    #[inline]
+    fn part_of(&self, hash: u64) -> Option<&HashTable<(K, V)>> {
+        self.parts.get(self.number(class_of(hash, self.round)))
+    }
+
+    fn part_of_mut(&mut self, hash: u64) -> Option<&mut HashTable<(K, V)>> {
+        let part = self.number(class_of(hash, self.round));
         self.parts.get_mut(part)
     }
 
-    /// How many parts there are when there are any.
-    pub fn parts(&self) -> usize {
-        self.parts_max
+    /// The part of a class of this round: its own, or that from which it is still to be split.
+    #[inline]
+    fn number(&self, class: usize) -> usize {
+        select_unpredictable(class < self.parts.len(), class, class & !(self.round / 2))
     }
 
-    fn part_mut(&mut self, hash: u64) -> &mut HashTable<(K, V)> {
-        self.create_parts();
-        let parts = self.parts.len();
-        &mut self.parts[part_of(hash, parts)]
-    }
-
-    fn create_parts(&mut self) {
-        if self.parts.is_empty() {
-            self.parts.resize_with(self.parts_max, HashTable::new);
+    /// Rows are counted now and then, not one by one: they also leave through [`Sharded::part_at`]. Nor does one part say how many there are:
+    /// those that are folded down come class by class.
+    #[cold]
+    fn grow(&mut self, hasher: impl Fn(&K) -> u64) {
+        self.until_counted = PART_ROWS / 2;
+        let rows = || self.parts.iter().map(HashTable::len).sum::<usize>();
+        if self.parts.len() < self.parts_max && rows() >= self.parts.len() * PART_ROWS {
+            self.add_part(hasher);
         }
+    }
+
+    fn add_part(&mut self, hasher: impl Fn(&K) -> u64) {
+        let new = self.parts.len();
+        self.round = (new + 1).next_power_of_two();
+        let old = new - self.round / 2;
+        let rows = self.take_part(old);
+        self.parts.push(HashTable::new());
+        [old, new].into_iter().for_each(|part| self.parts[part] = HashTable::with_capacity(rows.len() / 2));
+        for row in rows {
+            let hash = hasher(&row.0);
+            self.parts[class_of(hash, self.round)].insert_unique(hash, row, |(key, _)| hasher(key));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hashbrown::DefaultHashBuilder;
+
+    use super::*;
+
+    #[test]
+    fn parts_come_one_by_one_with_the_rows_up_to_the_most_and_each_row_is_found_and_in_one_class() {
+        let (hasher, mut map) = (DefaultHashBuilder::default(), Sharded::<u32, u32>::new(64));
+        for key in 0..2000 {
+            *map.or_default(&hasher, key) = key;
+            assert_eq!(map.parts(), (key as usize / PART_ROWS + 1).min(64));
+            if key % 37 == 0 {
+                assert!((0..=key).all(|key| map.find(&hasher, &key) == Some(&key)));
+                let classes = (0..64).flat_map(|class| map.keys_of(class, |key| hasher.hash_one(key)));
+                let mut keys: Vec<u32> = classes.copied().collect();
+                keys.sort_unstable();
+                assert!(keys.into_iter().eq(0..=key));
+                assert_eq!((0..map.parts()).map(|part| 64 / map.one_in(part)).sum::<usize>(), 64);
+            }
+        }
+    }
+
+    #[test]
+    fn rows_of_one_class_make_no_more_parts_than_as_many_of_all_classes() {
+        let mut map = Sharded::<u64, ()>::new(1024);
+        (0..100).for_each(|key| _ = map.insert(key, key, (), |key| *key));
+        assert_eq!(map.parts(), 100 / PART_ROWS + 1);
     }
 }

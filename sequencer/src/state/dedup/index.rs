@@ -15,7 +15,7 @@
 //! what costs most: memory that was never touched. So part i of n is 1 + i/n times as large as the first one, and between
 //! two doublings of a part every other one doubles once, one after another.
 
-use crate::store::{ask_for, part_of};
+use crate::store::{ask_for, class_of};
 
 /// Small tables: at 10 million ids, 5,000 in each; doubling one takes some 25 µs where its memory is at hand.
 const PARTS: usize = 2048;
@@ -52,13 +52,13 @@ impl Index {
 
     /// Asks memory for the line in which [`Index::find`] will begin and [`Index::insert`] will most likely end.
     pub fn ask(&self, hash: u64) {
-        let part = &self.parts[part_of(hash, PARTS)];
+        let part = &self.parts[class_of(hash, PARTS)];
         part.lines.get(part.home(tag_of(hash))).into_iter().for_each(ask_for);
     }
 
     /// When that line has come: for the next two, if it is full.
     pub fn ask_further(&self, hash: u64) {
-        let part = &self.parts[part_of(hash, PARTS)];
+        let part = &self.parts[class_of(hash, PARTS)];
         let home = part.home(tag_of(hash));
         if part.lines.get(home).is_some_and(Line::is_full) {
             part.lines[home + 1..].iter().take(2).for_each(ask_for);
@@ -67,7 +67,7 @@ impl Index {
 
     /// The first position under this hash that is the one looked for.
     pub fn find(&self, hash: u64, mut is_it: impl FnMut(u32) -> bool) -> Option<u32> {
-        let (part, tag) = (&self.parts[part_of(hash, PARTS)], tag_of(hash));
+        let (part, tag) = (&self.parts[class_of(hash, PARTS)], tag_of(hash));
         let mut at = part.home(tag);
         loop {
             let line = part.lines.get(at)?;
@@ -88,7 +88,7 @@ impl Index {
 
     /// Adds a position. Where a table is full, those that `is_held` denies are dropped, and it grows if need be.
     pub fn insert(&mut self, hash: u64, position: u32, is_held: impl Fn(u32) -> bool) {
-        let number = part_of(hash, PARTS);
+        let number = class_of(hash, PARTS);
         let part = &mut self.parts[number];
         if part.len >= part.len_max() {
             part.make_room(number, is_held);
