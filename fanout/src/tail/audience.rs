@@ -11,13 +11,13 @@
 //! 1:1s have no seats: both users are in the conversation's name. So a 1:1 that opens without a membership record
 //! needs no upkeep here, and most records cost two probes and nothing else.
 
-use hashbrown::hash_map::Entry;
-use hashbrown::{HashMap, HashSet};
+use hashbrown::HashSet;
 use logstore::id::{ConnectionId, ConversationId, ConversationName, SeqId, UserId};
 use smallvec::SmallVec;
 
 use super::GatewayId;
 use super::crowd::Lists;
+use super::map::Map;
 use super::seats::{Seat, Seats};
 
 /// A connection of an announced user.
@@ -34,8 +34,8 @@ pub(super) type Listeners = SmallVec<[Listener; 1]>;
 /// The announced users of one shard, and the groups they are in.
 #[derive(Default)]
 pub(super) struct Audience {
-    users: HashMap<UserId, Announced>,
-    groups: HashMap<ConversationId, Seats>,
+    users: Map<UserId, Announced>,
+    groups: Map<ConversationId, Seats>,
 }
 
 #[derive(Default)]
@@ -60,17 +60,17 @@ impl Audience {
         user: UserId,
         groups: impl Iterator<Item = (ConversationId, SeqId)>,
     ) {
-        let announced = self.users.entry(user).or_default();
+        let announced = self.users.or_default(user);
         let has_seats = !announced.groups.is_empty();
         if add_to(&mut announced.listeners, listener) {
             for group in &announced.groups {
-                if let Some(seats) = self.groups.get_mut(group) {
+                if let Some(seats) = self.groups.get_mut(*group) {
                     seats.listen(user, listener);
                 }
             }
         }
         for (group, join) in groups {
-            let seats = self.groups.entry(group).or_default();
+            let seats = self.groups.or_default(group);
             if !(has_seats && seats.has(user)) {
                 seats.add(Seat { user, join, listeners: announced.listeners.clone() });
                 announced.groups.push(group);
@@ -78,21 +78,33 @@ impl Audience {
         }
     }
 
+    /// Asks memory for where a user is about to be announced.
+    #[inline]
+    pub fn ask_for_user(&self, user: UserId) {
+        self.users.ask_for(user);
+    }
+
+    /// Asks memory for a group in which somebody is about to be seated.
+    #[inline]
+    pub fn ask_for_group(&self, group: ConversationId) {
+        self.groups.ask_for(group);
+    }
+
     /// Takes over everybody of another audience of the same shard, as of the same entry.
     pub fn take_in(&mut self, other: Audience) {
         let mut known = HashSet::new();
-        for (user, announced) in other.users {
-            if self.users.contains_key(&user) {
+        for (user, announced) in other.users.into_rows() {
+            if self.users.get(user).is_some() {
                 announced.listeners.into_iter().for_each(|listener| self.announce(listener, user, std::iter::empty()));
                 known.insert(user);
             } else {
-                self.users.insert(user, announced);
+                *self.users.or_default(user) = announced;
             }
         }
-        for (group, seats) in other.groups {
+        for (group, seats) in other.groups.into_rows() {
             let is_known = |seat: &Seat| known.contains(&seat.user);
             let (known, new): (Vec<Seat>, Vec<Seat>) = seats.into_vec().into_iter().partition(is_known);
-            let seats = self.groups.entry(group).or_default();
+            let seats = self.groups.or_default(group);
             new.into_iter().for_each(|seat| seats.add(seat));
             known.into_iter().for_each(|seat| self.join_earlier(group, seat.user, seat.join));
         }
@@ -102,7 +114,7 @@ impl Audience {
     /// announced later, and it may begin too late for his other connections.
     pub fn join_earlier(&mut self, group: ConversationId, user: UserId, seq: SeqId) {
         self.join(group, user, seq);
-        if let Some(seats) = self.groups.get_mut(&group) {
+        if let Some(seats) = self.groups.get_mut(group) {
             seats.begin(user, seq);
         }
     }
@@ -122,15 +134,15 @@ impl Audience {
 
     /// Removes some of a user's connections, and him with the last one.
     fn take_out(&mut self, user: UserId, is_gone: impl Fn(&Listener) -> bool) {
-        let Some(announced) = self.users.get_mut(&user) else { return };
+        let Some(announced) = self.users.get_mut(user) else { return };
         announced.listeners.retain(|listener| !is_gone(listener));
         if announced.listeners.is_empty() {
-            let groups = self.users.remove(&user).map(|a| a.groups).unwrap_or_default();
+            let groups = self.users.remove(user).map(|a| a.groups).unwrap_or_default();
             groups.into_iter().for_each(|group| self.remove_seat(group, user));
             return;
         }
         for group in &announced.groups {
-            if let Some(seats) = self.groups.get_mut(group) {
+            if let Some(seats) = self.groups.get_mut(*group) {
                 seats.take_out(user, &is_gone);
             }
         }
@@ -138,8 +150,8 @@ impl Audience {
 
     /// Seats a user from `seq` on, unless he has a seat.
     pub fn join(&mut self, group: ConversationId, user: UserId, seq: SeqId) {
-        let Some(announced) = self.users.get_mut(&user) else { return };
-        let seats = self.groups.entry(group).or_default();
+        let Some(announced) = self.users.get_mut(user) else { return };
+        let seats = self.groups.or_default(group);
         if !seats.has(user) {
             seats.add(Seat { user, join: seq, listeners: announced.listeners.clone() });
             announced.groups.push(group);
@@ -153,7 +165,7 @@ impl Audience {
         if logstore::plants::is_planted(logstore::plants::Plant::IgnoreLeave) {
             return;
         }
-        let Some(announced) = self.users.get_mut(&user) else { return };
+        let Some(announced) = self.users.get_mut(user) else { return };
         announced.groups.retain(|g| *g != group);
         self.remove_seat(group, user);
     }
@@ -169,7 +181,7 @@ impl Audience {
                 }
             }
             Some(ConversationName::Group(_)) => {
-                if let Some(seats) = self.groups.get_mut(&conversation) {
+                if let Some(seats) = self.groups.get_mut(conversation) {
                     return seats.each(seq, hear);
                 }
             }
@@ -188,23 +200,23 @@ impl Audience {
 
     /// Calls `hear` for every listener of a record at `upto` whose membership began after another record.
     pub fn each_later(&self, conversation: ConversationId, after: SeqId, upto: SeqId, hear: impl FnMut(Listener)) {
-        let seats = self.groups.get(&conversation).map_or(&[][..], Seats::as_slice);
+        let seats = self.groups.get(conversation).map_or(&[][..], Seats::as_slice);
         let later = seats.iter().filter(|seat| seat.join > after && seat.join <= upto);
         later.flat_map(|seat| &seat.listeners).copied().for_each(hear);
     }
 
     /// Calls `hear` for every connection of a user.
     pub fn each_of(&self, user: UserId, hear: &mut impl FnMut(Listener)) {
-        if let Some(announced) = self.users.get(&user) {
+        if let Some(announced) = self.users.get(user) {
             announced.listeners.iter().copied().for_each(hear);
         }
     }
 
     fn remove_seat(&mut self, group: ConversationId, user: UserId) {
-        let Entry::Occupied(mut seats) = self.groups.entry(group) else { return };
-        seats.get_mut().remove(user);
-        if seats.get().is_empty() {
-            seats.remove();
+        let Some(seats) = self.groups.get_mut(group) else { return };
+        seats.remove(user);
+        if seats.is_empty() {
+            self.groups.remove(group);
         }
     }
 }
@@ -256,7 +268,7 @@ mod tests {
         assert_eq!(heard(&mut audience, GROUP, 4), vec![1]);
         audience.leave(GROUP, ANN);
         assert_eq!(heard(&mut audience, GROUP, 5), Vec::<u64>::new());
-        assert!(audience.groups.is_empty() && audience.users[&ANN].groups.is_empty());
+        assert!(audience.groups.is_empty() && audience.users.get(ANN).unwrap().groups.is_empty());
     }
 
     #[test]

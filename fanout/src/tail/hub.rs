@@ -47,6 +47,11 @@ impl Hub {
         self.audience.is_empty()
     }
 
+    /// Who is announced.
+    pub(super) fn audience(&self) -> &Audience {
+        &self.audience
+    }
+
     /// Puts a connection into the audience. `groups`: where its user is a member now, and since which record; taken from
     /// the same applied state whose index the answer will state.
     pub fn announce(

@@ -20,6 +20,7 @@ mod crowd;
 mod dispatcher;
 mod gaps;
 mod hub;
+mod map;
 mod marks;
 #[cfg(test)]
 mod model;

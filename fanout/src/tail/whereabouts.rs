@@ -9,13 +9,13 @@
 
 use std::hash::BuildHasher;
 
-use hashbrown::hash_map::Entry;
-use hashbrown::{DefaultHashBuilder, HashMap};
+use hashbrown::DefaultHashBuilder;
 use logstore::id::{ShardId, UserId};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use super::gaps::Gaps;
+use super::map::Map;
 use super::marks::{Lanes, Marks};
 use super::{GatewayId, Hub, Listener};
 
@@ -23,7 +23,7 @@ use super::{GatewayId, Hub, Listener};
 const STRIPES: usize = 256;
 
 /// The connections of users, each with the shards at which it waits.
-type Waiting = HashMap<UserId, SmallVec<[(Listener, Lanes); 1]>>;
+type Waiting = Map<UserId, SmallVec<[(Listener, Lanes); 1]>>;
 
 /// Of all shards of a node. A stripe is locked inside a hub's lock, never the other way round.
 pub(super) struct Whereabouts {
@@ -43,9 +43,10 @@ impl Whereabouts {
     /// The shards on which a user is nowhere. His connection waits at them from now on.
     pub fn wait(&self, listener: Listener, user: UserId) -> Lanes {
         let mut waiting = self.stripe(user).lock();
+        waiting.ask_for(user);
         // Gaps first: one is closed after its marks are set.
         let nowhere = !(self.gaps.lanes() | self.marks.of(user));
-        let connections = waiting.entry(user).or_default();
+        let connections = waiting.or_default(user);
         match connections.iter_mut().find(|(known, _)| *known == listener) {
             Some((_, lanes)) => *lanes = *lanes | nowhere,
             None => connections.push((listener, nowhere)),
@@ -60,7 +61,7 @@ impl Whereabouts {
             // For each anew: thousands come with one entry, and an announcement waits for this lock while apply waits for it.
             let mut hub = hub.lock();
             let waiting = self.stripe(user).lock();
-            for (listener, _) in waiting.get(&user).into_iter().flatten().filter(|(_, lanes)| lanes.has(shard)) {
+            for (listener, _) in waiting.get(user).into_iter().flatten().filter(|(_, lanes)| lanes.has(shard)) {
                 hub.announce(*listener, user, std::iter::empty());
             }
         }
@@ -68,18 +69,18 @@ impl Whereabouts {
 
     /// A connection waits no more. Called before it is taken out of the hubs: until then it may be put into one.
     pub fn detach(&self, listener: Listener, user: UserId) {
-        if let Entry::Occupied(mut connections) = self.stripe(user).lock().entry(user) {
-            connections.get_mut().retain(|(known, _)| *known != listener);
-            if connections.get().is_empty() {
-                connections.remove();
-            }
+        let mut waiting = self.stripe(user).lock();
+        let Some(connections) = waiting.get_mut(user) else { return };
+        connections.retain(|(known, _)| *known != listener);
+        if connections.is_empty() {
+            waiting.remove(user);
         }
     }
 
     /// The same of every connection of a gateway.
     pub fn forget(&self, gateway: GatewayId) {
         for stripe in &self.waiting {
-            stripe.lock().retain(|_, connections| {
+            stripe.lock().retain(|connections| {
                 connections.retain(|(listener, _)| listener.gateway != gateway);
                 !connections.is_empty()
             });

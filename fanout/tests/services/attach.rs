@@ -87,6 +87,32 @@ async fn who_has_missed_nothing_is_answered_at_once_and_hears_what_follows() {
     world.tails.shutdown().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_is_on_all_shards_is_answered_by_those_without_news_and_hears_them_from_then_on() {
+    let world = World::new().await;
+    let [ann, ben] = world.users(["ann", "ben"]).await;
+    let mut groups = std::collections::BTreeMap::new();
+    while groups.len() < world.sequencer.shards().len() {
+        let group = world.group(ann, &[ben]).await;
+        groups.insert(world.sequencer.shard_of(group).id(), group);
+    }
+    let groups: Vec<_> = groups.into_iter().collect();
+    // He has missed how every other of them began.
+    let cursor =
+        |n: usize, group| if n.is_multiple_of(2) { LogIndex(1) } else { world.sequencer.shard_of(group).applied() };
+    let connection = world.connection();
+    eventually(|| {
+        let cursors: Vec<_> = groups.iter().enumerate().map(|(n, &(shard, group))| (shard, cursor(n, group))).collect();
+        (world.attach_unchanged(ben, connection, &cursors) == [groups[1].0, groups[3].0]).then_some(())
+    })
+    .await;
+    for (_, group) in [groups[1], groups[3]] {
+        let next = world.say(ann, group, "news").await;
+        eventually(|| world.sink.of(connection).contains(&(group, next)).then_some(())).await;
+    }
+    world.tails.shutdown().await;
+}
+
 /// Changes a byte of the first block of the only segment of a conversation's shard.
 fn rots(world: &World, conversation: ConversationId) {
     let dir = world.dir().join(format!("segments/{:05}", world.sequencer.shard_of(conversation).id().0));

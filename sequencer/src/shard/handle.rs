@@ -1,10 +1,12 @@
 //! One shard on this node, as the parts above see it.
 
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
 use logstore::id::{ConnectionId, ConversationId, LogIndex, SeqId, ShardId, TimeMs};
 use logstore::{Entry, Journal, Records};
+use parking_lot::RwLockReadGuard;
 use tokio::sync::oneshot;
 
 use crate::clock::among::ClockAmong;
@@ -112,6 +114,11 @@ impl Shard {
     /// A look as far as memory goes; `None` if rows that are not there were asked for.
     pub fn look_in_memory<T>(&self, look: impl FnOnce(&Look<'_>, &Records) -> T) -> Option<T> {
         self.core.try_look(&mut Brought::default(), look).ok()
+    }
+
+    /// Applied state, unless apply is at work just now. Apply waits for whoever holds it, who must not wait for anything.
+    pub fn try_state(&self) -> Option<impl Deref<Target = ShardState>> {
+        Some(RwLockReadGuard::map(self.core.try_read()?, |(state, _)| state))
     }
 
     /// Waits until `look` gives `Some`, asked anew after every applied entry; `None` after `limit`, or when the shard stops or its

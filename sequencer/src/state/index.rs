@@ -136,6 +136,42 @@ impl MemberIndex {
         self.layers().filter_map(move |layer| layer.conversations.find(&self.hasher, &user)).flatten().copied()
     }
 
+    /// Begins to load the tags that say where a user's places are. The layers are spelled out: [`Self::layers`] takes so many instructions that
+    /// the next shard's loads would begin too late.
+    #[inline]
+    pub(super) fn ask_for_tags(&self, user: UserId) {
+        let hash = self.hasher.hash_one(user);
+        self.current.conversations.ask_for_tags(hash);
+        for layer in &self.frozen {
+            layer.conversations.ask_for_tags(hash);
+        }
+        match &self.base {
+            Some(base) => base.conversations.ask_for_tags(hash),
+            None => self.sealed.ask_for_tags(self.sealed.hash(&user)),
+        }
+    }
+
+    /// Asks for his places.
+    #[inline]
+    pub(super) fn ask_for_places(&self, user: UserId) {
+        let hash = self.hasher.hash_one(user);
+        self.current.conversations.ask_for_row(hash);
+        for layer in &self.frozen {
+            layer.conversations.ask_for_row(hash);
+        }
+        match &self.base {
+            Some(base) => _ = base.conversations.ask_for_row(hash),
+            None => self.sealed.ask_for_row(self.sealed.hash(&user)),
+        }
+    }
+
+    /// All that memory has of a user's places, what is kept of sealed ones too; some may come twice.
+    #[inline]
+    pub(super) fn places_in_memory(&self, user: UserId) -> impl Iterator<Item = &[ConversationId]> {
+        let layers = self.layers().filter_map(move |layer| layer.conversations.find(&self.hasher, &user));
+        layers.map(Places::as_slice).chain(self.base.is_none().then(|| self.sealed_of(user)).flatten())
+    }
+
     /// The users of one class whose rows it knows of, once for each layer; `None`: there is no such class.
     pub(super) fn users_in(&self, class: usize) -> Option<impl Iterator<Item = UserId>> {
         let hash = |user: &UserId| self.hasher.hash_one(user);

@@ -22,6 +22,7 @@
 //! | `own`, `layout` | the shard's own row: buckets, time, numbers; which seals are to be one segment |
 //! | `memory` | which rows are in memory, and which may be only in files |
 //! | `look`, `index` | what is asked of a state whose rows may be in files; who is where |
+//! | `ahead`, `in_step` | rows are asked of memory before they are read: those of an entry's sends; those of a user on several shards |
 //! | `frozen`, `rebuild` | a generation's rows as its Seal left them; a state made of such rows |
 //!
 //! What always holds: replicas that applied the same entries are equal in everything `digest` covers, however
@@ -53,6 +54,7 @@ mod group_told;
 mod heir;
 mod import;
 mod in_group;
+mod in_step;
 mod index;
 mod key;
 mod layout;
@@ -106,6 +108,7 @@ use frozen::AtSeal;
 pub use frozen::FrozenGeneration;
 pub use heir::HeirSearch;
 pub use in_group::InGroup;
+pub use in_step::ask_for_rows_of;
 use index::{MemberIndex, direct_users};
 pub use key::{Key, keys};
 pub use layout::{Layout, MergedSpan};

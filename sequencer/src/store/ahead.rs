@@ -15,6 +15,20 @@ pub(crate) fn ask_for<T>(value: &T) {
     ask_at(ptr::from_ref(value).cast());
 }
 
+/// Asks for all of its lines.
+pub(crate) fn ask_for_all<T>(value: &T) {
+    ask_for_lines(ptr::from_ref(value).cast(), size_of::<T>());
+}
+
+/// Asks for the lines of so many bytes, wherever they are.
+#[inline]
+pub fn ask_for_lines(first: *const u8, bytes: usize) {
+    let before = first.addr() % LINE_BYTES;
+    let line = first.wrapping_sub(before);
+    (0..(before + bytes).div_ceil(LINE_BYTES)).for_each(|n| ask_at(line.wrapping_add(n * LINE_BYTES)));
+}
+
+#[inline]
 fn ask_at(address: *const u8) {
     // 0: into every level of the cache.
     branches::prefetch_read_data::<u8, 0>(address);
@@ -44,9 +58,7 @@ impl Sought {
 
     /// Asks for all lines of the row.
     pub fn ask(&self) {
-        let before = self.first.addr() % LINE_BYTES;
-        let line = self.first.wrapping_sub(before);
-        (0..(before + self.bytes).div_ceil(LINE_BYTES)).for_each(|n| ask_at(line.wrapping_add(n * LINE_BYTES)));
+        ask_for_lines(self.first, self.bytes);
     }
 
     pub(super) fn is_found(&self) -> bool {

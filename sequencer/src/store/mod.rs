@@ -11,7 +11,8 @@ mod sharded;
 mod source;
 mod weigh;
 
-pub(crate) use ahead::{Sought, ask_for};
+pub use ahead::ask_for_lines;
+pub(crate) use ahead::{Sought, ask_for, ask_for_all};
 pub use overlay::Table;
 pub use prefetch::{LoadJob, Loaded, Prefetch};
 pub use sealed::{RawScanned, SealedRows};

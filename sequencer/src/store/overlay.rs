@@ -85,6 +85,22 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         self.base.locate(each, &sought);
     }
 
+    /// Begins to load the tags that say where a row is, of every layer.
+    #[inline]
+    pub(crate) fn ask_for_tags(&self, hash: u64) {
+        self.current.ask_for_tags(hash);
+        self.frozen.iter().for_each(|layer| layer.ask_for_tags(hash));
+        self.base.ask_for_tags(hash);
+    }
+
+    /// Asks for the row that a look is likely to find.
+    #[inline]
+    pub(crate) fn ask_for_row(&self, hash: u64) {
+        if !self.current.ask_for_row(hash) && !self.frozen.iter().rev().any(|layer| layer.ask_for_row(hash)) {
+            self.base.ask_for_row(hash);
+        }
+    }
+
     /// The row of a key.
     pub fn get<Q: Hash + Eq + ?Sized>(&self, key: &Q) -> Option<&V>
     where

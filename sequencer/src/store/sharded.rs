@@ -16,7 +16,7 @@ use std::hint::{black_box, select_unpredictable};
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
-use super::Sought;
+use super::{Sought, ask_for_all};
 
 /// Rows for each part, until there may be no more parts: to split one, or to fold it, takes a fraction of a millisecond. Few in tests.
 const PART_ROWS: usize = if cfg!(test) { 8 } else { 768 };
@@ -71,6 +71,12 @@ impl<K: Eq, V> Sharded<K, V> {
         if let Some(part) = self.part_of(hash) {
             black_box(part.iter_hash(hash));
         }
+    }
+
+    /// Asks for the row that most likely has a hash; whether there is one.
+    #[inline]
+    pub fn ask_for_row(&self, hash: u64) -> bool {
+        self.likely(hash).map(ask_for_all).is_some()
     }
 
     /// Notes where the rows most likely are that are still sought, after asking for the tags of all.

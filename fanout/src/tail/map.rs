@@ -1,0 +1,96 @@
+//! A hash map that can be told which key comes next.
+//!
+//! Somebody who is announced is new to it, and as a rule neither the tags that find him a slot nor that slot are in the processor's cache: two
+//! waits, one after the other. Asked for ahead they are one, and pass beside others.
+//!
+//! What always holds: where a slot is likely to be is a guess, from how `hashbrown` lays a table out. A wrong one costs time and nothing else.
+
+use std::hash::{BuildHasher, Hash};
+use std::hint::black_box;
+use std::ptr;
+
+use hashbrown::{DefaultHashBuilder, HashTable};
+use sequencer::store::ask_for_lines;
+
+/// Values by key, in no order.
+pub(super) struct Map<K, V> {
+    hasher: DefaultHashBuilder,
+    rows: HashTable<(K, V)>,
+    /// The address of slot 0; the others lie below it.
+    first_slot: usize,
+}
+
+impl<K, V> Default for Map<K, V> {
+    fn default() -> Self {
+        Map { hasher: DefaultHashBuilder::default(), rows: HashTable::new(), first_slot: 0 }
+    }
+}
+
+impl<K: Copy + Eq + Hash, V: Default> Map<K, V> {
+    const SLOT_BYTES: usize = size_of::<(K, V)>();
+
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    pub fn get(&self, key: K) -> Option<&V> {
+        self.rows.find(self.hasher.hash_one(key), |row| row.0 == key).map(|row| &row.1)
+    }
+
+    pub fn get_mut(&mut self, key: K) -> Option<&mut V> {
+        self.rows.find_mut(self.hasher.hash_one(key), |row| row.0 == key).map(|row| &mut row.1)
+    }
+
+    /// The value of a key, made if there is none.
+    pub fn or_default(&mut self, key: K) -> &mut V {
+        let hash = |key: K| self.hasher.hash_one(key);
+        let entry = self.rows.entry(hash(key), |row| row.0 == key, |row| hash(row.0));
+        let entry = entry.or_insert_with(|| (key, V::default()));
+        self.first_slot = ptr::from_ref(entry.get()).addr() + entry.bucket_index() * Self::SLOT_BYTES;
+        &mut entry.into_mut().1
+    }
+
+    pub fn remove(&mut self, key: K) -> Option<V> {
+        let entry = self.rows.find_entry(self.hasher.hash_one(key), |row| row.0 == key).ok()?;
+        Some(entry.remove().0.1)
+    }
+
+    pub fn retain(&mut self, mut stays: impl FnMut(&mut V) -> bool) {
+        self.rows.retain(|row| stays(&mut row.1));
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &(K, V)> {
+        self.rows.iter()
+    }
+
+    pub fn into_rows(self) -> impl Iterator<Item = (K, V)> {
+        self.rows.into_iter()
+    }
+
+    /// Asks memory for a key's tags, and for the slot that it tries first and the next: three of four keys are in those.
+    #[inline]
+    pub fn ask_for(&self, key: K) {
+        let hash = self.hasher.hash_one(key);
+        black_box(self.rows.iter_hash(hash));
+        ask_for_lines(self.tried_first(hash).wrapping_sub(Self::SLOT_BYTES), 2 * Self::SLOT_BYTES);
+    }
+
+    fn tried_first(&self, hash: u64) -> *const u8 {
+        let slot = hash as usize & (self.rows.num_buckets() - 1);
+        ptr::without_provenance(self.first_slot.wrapping_sub(slot * Self::SLOT_BYTES))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn most_keys_are_where_they_are_asked_for_however_often_the_table_has_grown() {
+        let mut map = Map::<u64, u64>::default();
+        (0..1000).for_each(|key| *map.or_default(key) = key);
+        let is_there =
+            |row: &&(u64, u64)| map.tried_first(map.hasher.hash_one(row.0)).addr() == ptr::from_ref(*row).addr();
+        assert!(map.iter().filter(is_there).count() > 300);
+    }
+}
