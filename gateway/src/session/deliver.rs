@@ -181,16 +181,18 @@ impl Giving<'_> {
         let spots = pairs.iter().map(|&(_, number)| &spots[number as usize]);
         let can_wait = !patient.is_empty() && pairs.iter().all(|&(_, number)| patient[number as usize]);
         let queued = connection.queue(self.wakes.due(can_wait), |shared| match &mut shared.feed {
-            Some(feed) => feed.entry(self.slot, index, spots.clone(), bytes, &mut shared.out),
-            None => Then::Nothing,
+            Some(feed) => (feed.entry(self.slot, index, spots.clone(), bytes, &mut shared.out), !feed.lags()),
+            None => (Then::Nothing, false),
         });
-        let (then, due) = queued.unwrap_or((Then::Nothing, Due::Never));
+        let ((then, is_taken), due) = queued.unwrap_or(((Then::Nothing, false), Due::Never));
         self.wakes.note(connection, due);
         self.gateway.follow_up(connection, then);
         if spots.clone().any(may_end_sessions) {
             self.gateway.check_session(connection);
         }
-        self.given += spots.filter(|spot| spot.origin != connection.id()).count() as u64;
+        if is_taken {
+            self.given += spots.filter(|spot| spot.origin != connection.id()).count() as u64;
+        }
     }
 }
 

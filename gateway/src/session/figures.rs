@@ -25,7 +25,10 @@ impl Figures {
             "Connections closed at once: the node is full or stopping."
         );
         describe_counter!("skein_messages_sent_total", "Messages answered as durable, retries included.");
-        describe_counter!("skein_deliveries_total", "Records handed to connections as they were committed.");
+        describe_counter!(
+            "skein_deliveries_total",
+            "Records handed to connections that do not lag, as they were committed."
+        );
         describe_counter!(
             "skein_frames_rejected_total",
             "Frames whose header is not the protocol's; each closed a connection."
