@@ -199,7 +199,7 @@ impl Shard {
         let mut spent = Duration::ZERO;
         for _ in 0..count {
             if self.index.is_multiple_of(GENERATION_ENTRIES) {
-                spent += self.time_seal(true);
+                spent += self.time_seal() + self.time_release();
             }
             self.now.0 += STEADY_MS;
             spent += self.time(1, |shard, count| shard.sends(count, pick));
@@ -207,12 +207,15 @@ impl Shard {
         spent
     }
 
-    fn time_seal(&mut self, is_published: bool) -> Duration {
+    fn time_seal(&mut self) -> Duration {
         let begin = Instant::now();
         self.apply_all(&[Command::Seal]);
-        if is_published {
-            self.state.release_published(self.state.generation() - 1);
-        }
+        begin.elapsed()
+    }
+
+    fn time_release(&mut self) -> Duration {
+        let begin = Instant::now();
+        self.state.release_published(self.state.generation() - 1);
         begin.elapsed()
     }
 
@@ -252,7 +255,7 @@ fn apply(c: &mut Criterion) {
         b.iter_custom(|iterations| {
             let mut spent = Duration::ZERO;
             for first in (0..iterations).step_by(GENERATION_ENTRIES as usize) {
-                spent += shard.time_seal(false);
+                spent += shard.time_seal();
                 spent +=
                     shard.time((iterations - first).min(GENERATION_ENTRIES), |shard, count| shard.sends(count, zipf));
             }
