@@ -1,11 +1,12 @@
 //! Messages between two on other connections: what becomes of them while something large goes on.
 
 use std::net::SocketAddr;
-use std::thread::{Scope, ScopedJoinHandle};
+use std::time::Duration;
 
 use serde::Serialize;
 
 use crate::bench::latency::{Latency, Percentiles};
+use crate::bench::poll::monotonic_ns;
 use crate::bench::send::plan::Window;
 use crate::bench::send::{self, OpenLoop, Traffic};
 use crate::bench::target::Target;
@@ -18,14 +19,10 @@ const CONNECTIONS: usize = 20;
 const CONVERSATIONS: usize = 100;
 /// Seconds of load before the first figure.
 const WARMUP: f64 = 1.0;
+/// Seconds of a turn of [`on_and_off`]: the host's moods last longer.
+const TURN: f64 = 1.0;
 
-/// The load, and how it went alone.
-pub struct Beside {
-    traffic: Traffic,
-    report: BesideReport,
-}
-
-/// What is told of it.
+/// What is told of the load.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct BesideReport {
     /// Messages a second.
@@ -56,11 +53,11 @@ fn load(rate: f64, seconds: f64) -> send::Args {
 
 /// One load for so long, while `large` begins and ends again and again, in a thread of its own. What the machine does to p99 from one minute to
 /// the next is severalfold; so it does the same to both.
-pub fn in_turns(
+pub fn in_turns<E: Into<Failure> + Send>(
     (rate, seconds): (f64, f64),
     target: &Target,
     servers: &[SocketAddr],
-    large: impl FnOnce(Window) -> anyhow::Result<Turns> + Send,
+    large: impl FnOnce(Window) -> Result<Turns, E> + Send,
 ) -> Result<BesideReport, Failure> {
     let mut traffic = Traffic::beside(&load(rate, seconds), target, servers)?;
     traffic.keep_each()?;
@@ -68,11 +65,38 @@ pub fn in_turns(
     let (received, turns) = std::thread::scope(|scope| {
         let large = scope.spawn(|| large(window));
         let received = traffic.run(window, || ())?;
-        anyhow::Ok((received, large.join().map_err(|_| anyhow::anyhow!("the load beside panicked"))??))
+        anyhow::Ok((received, large.join().map_err(|_| anyhow::anyhow!("the load beside panicked"))?))
     })?;
+    let turns = turns.map_err(Into::into)?;
     let (alone_ms, beside_ms) = (due_in(&turns.alone, &received.each), due_in(&turns.beside, &received.each));
     let faults = Verdict::of(&received.findings, traffic.senders.counts()).faults();
     Ok(BesideReport { rate, alone_ms, beside_ms, ratio: beside_ms.p99 / alone_ms.p99, faults })
+}
+
+/// [`in_turns`] of equal length, some `seconds` of each kind in all. `large` begins at once, a little before the window it is given, goes on
+/// until that closes, and returns when nothing is left of it.
+pub fn on_and_off(
+    (rate, seconds): (f64, f64),
+    target: &Target,
+    servers: &[SocketAddr],
+    mut large: impl FnMut(Window) -> Result<(), Failure> + Send,
+) -> Result<BesideReport, Failure> {
+    let turn = TURN.min(seconds / 2.0);
+    let lead = turn / 4.0;
+    let sleep_until = |ns: u64| std::thread::sleep(Duration::from_nanos(ns.saturating_sub(monotonic_ns())));
+    in_turns((rate, 2.5 * seconds), target, servers, |window| {
+        let mut turns = Turns::default();
+        sleep_until(window.from_ns);
+        while turns.beside.is_empty() || Window::after(turn + lead, turn).to_ns <= window.to_ns {
+            let alone = Window::after(0.0, turn);
+            sleep_until(alone.to_ns);
+            let beside = Window::after(lead, turn);
+            large(beside)?;
+            turns.alone.push(alone);
+            turns.beside.push(beside);
+        }
+        Ok::<_, Failure>(turns)
+    })
 }
 
 /// How long those messages took that were due in one of the windows.
@@ -87,43 +111,7 @@ fn due_in(windows: &[Window], each: &[(u64, u64)]) -> Percentiles {
     latency.percentiles()
 }
 
-impl Beside {
-    /// Measures it alone for so long, and stands ready to do the same again.
-    pub fn alone(rate: f64, seconds: f64, target: &Target, servers: &[SocketAddr]) -> Result<Beside, Failure> {
-        eprintln!("bench: {rate} messages/s between two, with nothing beside them");
-        let args = load(rate, seconds);
-        let mut traffic = Traffic::beside(&args, target, servers)?;
-        let mut beside = BesideReport { rate, ..BesideReport::default() };
-        beside.alone_ms = beside.take(&mut traffic, Window::after(WARMUP, seconds))?;
-        Ok(Beside { traffic: Traffic::beside(&args, target, servers)?, report: beside })
-    }
-
-    /// The same beside something else, in a thread of its own.
-    pub fn run<'scope>(
-        &'scope mut self,
-        scope: &'scope Scope<'scope, '_>,
-        window: Window,
-    ) -> ScopedJoinHandle<'scope, anyhow::Result<()>> {
-        scope.spawn(move || {
-            self.report.beside_ms = self.report.take(&mut self.traffic, window)?;
-            self.report.ratio = self.report.beside_ms.p99 / self.report.alone_ms.p99;
-            Ok(())
-        })
-    }
-
-    /// What is told of it.
-    pub fn report(self) -> BesideReport {
-        self.report
-    }
-}
-
 impl BesideReport {
-    fn take(&mut self, traffic: &mut Traffic, window: Window) -> anyhow::Result<Percentiles> {
-        let received = traffic.run(window, || ())?;
-        self.faults += Verdict::of(&received.findings, traffic.senders.counts()).faults();
-        Ok(received.send_to_receive)
-    }
-
     /// For people.
     pub fn words(&self) -> String {
         let (alone, beside) = (self.alone_ms, self.beside_ms);

@@ -117,7 +117,7 @@ fn measure(args: &Args, target: &Target, cluster: &LocalCluster) -> Result<Repor
             let writes = scope.spawn(|| senders.run(window, || (), None));
             let made = Storm::make(cluster, &mut crowd, args.members, window);
             writes.join().map_err(|_| anyhow::anyhow!("who writes to the group panicked"))??;
-            Ok(storm.insert(made?).turns(window))
+            anyhow::Ok(storm.insert(made?).turns(window))
         })
     })?;
     let storm = storm.expect("there would be no turns without it");

@@ -12,11 +12,11 @@ use gateway::wire::proto;
 use hashbrown::HashMap;
 use serde::Serialize;
 
-use super::beside::{Beside, BesideReport};
+use super::beside::{BesideReport, on_and_off};
 use super::cpu::Cpu;
 use super::poll::{monotonic_ns, raise_open_files};
 use super::reader::Reader;
-use super::send::plan::{Texts, Window};
+use super::send::plan::Texts;
 use super::stamp::Stamp;
 use super::target::{Target, TargetArgs};
 use super::told::{Gate, Told, tell};
@@ -28,8 +28,6 @@ use crate::output::Globals;
 const GATE_RECORDS: f64 = 200.0;
 /// p99 of messages between others, beside over alone.
 const GATE_BESIDE: f64 = 2.0;
-/// Seconds of load before figures are taken.
-const WARMUP: f64 = 1.0;
 const MESSAGES_PER_S: f64 = 20_000.0;
 
 /// Arguments.
@@ -109,33 +107,20 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     let mut report = held_against(&reader, &acked, &told)?;
     (report.took_ms, report.cpu_ms) = (took_ms, used);
     if let Some(rate) = args.beside {
-        let beside = Beside::alone(rate, args.seconds, &target, &target.servers(&reader.server)?)?;
-        report.take(again_and_again(beside, args.seconds, || {
-            runtime.block_on(attach(&reader, Some(before.cursor.clone())))
-        })?);
+        eprintln!("bench: {rate} messages/s between two, and in turns the device catches up again and again");
+        let mut times = 0;
+        let beside = on_and_off((rate, args.seconds), &target, &target.servers(&reader.server)?, |window| {
+            // The device is another machine.
+            fanout::run_when_idle();
+            while monotonic_ns() < window.to_ns {
+                runtime.block_on(attach(&reader, Some(before.cursor.clone())))?;
+                times += 1;
+            }
+            Ok(())
+        })?;
+        report.take(beside, times);
     }
     tell(&report, globals.output)
-}
-
-/// Has the device catch up as often as there is time, while others write to each other; and how often that was.
-fn again_and_again(
-    mut beside: Beside,
-    seconds: f64,
-    catch_up: impl Fn() -> Result<Sync, Failure>,
-) -> Result<(BesideReport, u64), Failure> {
-    eprintln!("bench: the device catches up again and again beside them");
-    let (window, mut times) = (Window::after(WARMUP, seconds), 0);
-    std::thread::scope(|scope| -> Result<(), Failure> {
-        let others = beside.run(scope, window);
-        // The device is another machine.
-        fanout::run_when_idle();
-        while monotonic_ns() < window.to_ns {
-            catch_up()?;
-            times += 1;
-        }
-        Ok(others.join().map_err(|_| anyhow::anyhow!("the load beside panicked"))??)
-    })?;
-    Ok((beside.report(), times))
 }
 
 /// What one attach told.
@@ -218,7 +203,7 @@ fn held_against(reader: &Reader, acked: &[(u64, u64)], told: &Sync) -> anyhow::R
 
 impl Report {
     /// Adds what others noticed.
-    fn take(&mut self, (beside, times): (BesideReport, u64)) {
+    fn take(&mut self, beside: BesideReport, times: u64) {
         self.gates.push(Gate::at_most("p99 beside over alone", beside.ratio, GATE_BESIDE));
         (self.beside, self.times_beside) = (Some(beside), Some(times));
     }

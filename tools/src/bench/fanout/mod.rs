@@ -53,7 +53,7 @@ pub struct Args {
     /// Processes that receive: more than one is worth it where there are many cores
     #[arg(long, default_value_t = 1)]
     receivers: usize,
-    /// Messages a second between two, on other connections: alone first, then beside the group
+    /// Messages a second between two, on other connections: afterwards, in turns alone and beside the group
     #[arg(long, value_name = "R")]
     beside: Option<f64>,
     /// Others who connect and then read nothing, while messages for them pile up; the load is measured before that, too

@@ -1,9 +1,10 @@
 //! The load once: the members connect, hear every message, and go.
 
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use super::Args;
-use crate::bench::beside::{Beside, BesideReport};
+use crate::bench::beside::{BesideReport, on_and_off};
 use crate::bench::cpu::Cpu;
 use crate::bench::crowd::plan::Order;
 use crate::bench::crowd::{Arrival, Crowd, CrowdReport};
@@ -14,6 +15,11 @@ use crate::bench::send::sender::{Load, Senders};
 use crate::bench::target::Target;
 use crate::bench::verdict::Verdict;
 use crate::exit::Failure;
+
+/// A turn of the group's has ended when everybody has all of it, or after so long: the checker tells what is missing then.
+const THROUGH_WITHIN: Duration = Duration::from_secs(15);
+/// How often that is looked at.
+const THROUGH_LOOK: Duration = Duration::from_millis(5);
 
 /// What it brings.
 pub struct Round {
@@ -38,7 +44,6 @@ impl Round {
         eprintln!("bench: {} members connect", args.members);
         let mut crowd = Crowd::start(&group.plan(servers.to_vec()), args.receivers)?;
         let arrival = crowd.connect(args.members as usize)?;
-        let mut beside = args.beside.map(|rate| Beside::alone(rate, args.seconds, target, servers)).transpose()?;
 
         let (owner, texts) = (std::slice::from_ref(&group.owner), Texts::open(None)?);
         let mut senders = Senders::connect(servers, owner, vec![group.pair()], texts, load)?;
@@ -47,20 +52,19 @@ impl Round {
         crowd.tell(&Order::Begin(window))?;
         let mut edges = Vec::with_capacity(2);
         let at_edges = || edges.push(Cpu::of_all(&target.pids));
-        let mut through = || crowd.through();
-        let through: Option<&mut dyn FnMut() -> u64> = if load.rate.is_none() { Some(&mut through) } else { None };
-        std::thread::scope(|scope| {
-            let other = beside.as_mut().map(|beside| beside.run(scope, window));
-            senders.run(window, at_edges, through)?;
-            other.map_or(Ok(()), |other| other.join().map_err(|_| anyhow::anyhow!("the load beside panicked"))?)
-        })?;
+        write(&mut senders, &mut crowd, load, window, at_edges)?;
+        let beside = args.beside.map(|rate| {
+            eprintln!("bench: {rate} messages/s between two, and in turns the group's beside them");
+            on_and_off((rate, args.seconds), target, servers, |turn| write(&mut senders, &mut crowd, load, turn, || ()))
+        });
+        let beside = beside.transpose()?;
         let received = crowd.finish(senders.counts().acked)?;
         group.head = senders.acked().iter().map(|(_, seq_id)| *seq_id).fold(group.head, u64::max);
         let cpu = match &edges[..] {
             [before, after] if !target.pids.is_empty() => Some(after.since(before)),
             _ => None,
         };
-        Ok(Round { window, arrival, received, cpu, beside: beside.map(Beside::report), senders })
+        Ok(Round { window, arrival, received, cpu, beside, senders })
     }
 
     /// Due to received, each member's.
@@ -77,4 +81,21 @@ impl Round {
     pub fn faults(&self) -> u64 {
         self.verdict().faults() + self.beside.as_ref().map_or(0, |beside| beside.faults)
     }
+}
+
+/// Writes to the group until the window closes, and waits until everybody has it all.
+fn write(
+    senders: &mut Senders,
+    crowd: &mut Crowd,
+    load: Load,
+    window: Window,
+    at_edges: impl FnMut(),
+) -> Result<(), Failure> {
+    let mut through = || crowd.through();
+    senders.run(window, at_edges, if load.rate.is_none() { Some(&mut through) } else { None })?;
+    let began = Instant::now();
+    while through() < senders.counts().acked && began.elapsed() < THROUGH_WITHIN {
+        std::thread::sleep(THROUGH_LOOK);
+    }
+    Ok(())
 }
