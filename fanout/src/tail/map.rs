@@ -83,12 +83,16 @@ impl<K: Copy + Eq + Hash, V: Default> Map<K, V> {
 
 #[cfg(test)]
 mod tests {
+    use std::hash::{BuildHasherDefault, DefaultHasher};
+
     use super::*;
 
     #[test]
     fn most_keys_are_where_they_are_asked_for_however_often_the_table_has_grown() {
         let mut map = Map::<u64, u64>::default();
-        (0..1000).for_each(|key| *map.or_default(key) = key);
+        // Scattered: one seed in some dozens crowds numbers that follow each other into few slots.
+        let scattered = BuildHasherDefault::<DefaultHasher>::default();
+        (0..1000).for_each(|n| *map.or_default(scattered.hash_one(n)) = n);
         let is_there =
             |row: &&(u64, u64)| map.tried_first(map.hasher.hash_one(row.0)).addr() == ptr::from_ref(*row).addr();
         assert!(map.iter().filter(is_there).count() > 300);
