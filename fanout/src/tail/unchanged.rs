@@ -39,7 +39,9 @@ impl Tails {
         let mut looks = LOOKED_AT_MAX;
         // From the last: who is taken out moves none that is still to come.
         for some in open.rchunks(IN_STEP) {
-            ask_ahead(some.iter().map(|(_, tail)| *tail), user);
+            if looks > 0 {
+                ask_ahead(some.iter().map(|(_, tail)| *tail), user);
+            }
             for &(at, ShardTail { shard, hub, .. }) in some.iter().rev() {
                 let (who, cursor) = ((listener, user), cursors[at].1);
                 let answer = shard.look_in_memory(|state, _| announce_unchanged(state, hub, who, cursor, &mut looks));

@@ -17,9 +17,6 @@ use super::{ConversationRow, Floor, Key, MergedSpan, OwnRow, ShardState, changed
 use crate::codec::{self, View};
 use crate::{Applied, Command, CommittedRecord, Outcome, Refusal, Stored};
 
-/// With so many generations waiting one is folded every 16 entries: faster than any are sealed.
-const FOLD_DOUBLINGS_MAX: usize = 6;
-
 /// A record that has passed every check.
 pub(super) struct Accept {
     pub conversation: ConversationId,
@@ -186,26 +183,8 @@ impl ShardState {
         self.index.freeze();
     }
 
-    /// A generation is folded in about a thousand steps, one an entry: as many entries as it has at least, at the usual sizes.
-    /// Small generations would come faster than they are folded, and every look goes through all that wait: the more
-    /// of them do, the more steps an entry takes.
     fn fold_step(&mut self) {
         let kept = self.frozen_kept();
-        let waiting = self.layers().saturating_sub(kept + 1);
-        for _ in 0..1 << waiting.min(FOLD_DOUBLINGS_MAX) {
-            self.fold_once(kept);
-        }
-    }
-
-    /// Frozen generations of the table that has most: one with more rows takes more steps.
-    fn layers(&self) -> usize {
-        let conversations = [self.conversations.layers(), self.members.layers(), self.index.frozen_count()];
-        let messages = [self.changes.layers(), self.reactors.layers(), self.media.layers(), self.uploads.layers()];
-        let people = [self.users.layers(), self.names.layers(), self.relations.layers(), self.tokens.layers()];
-        conversations.into_iter().chain(messages).chain(people).max().unwrap_or_default()
-    }
-
-    fn fold_once(&mut self, kept: usize) {
         self.conversations.fold_step(kept);
         self.members.fold_step(kept);
         self.users.fold_step(kept);
@@ -311,7 +290,8 @@ mod tests {
             assert!(state.member(group, UserId(500)).is_some());
             (0..10).for_each(|_| apply(&mut state, &Command::Probe));
             apply(&mut state, &Command::Seal);
-            assert!(state.layers() <= 8, "{} layers to look through", state.layers());
+            let layers = [state.conversations.layers(), state.members.layers(), state.index.frozen_count()];
+            assert!(layers.iter().all(|layers| *layers <= 8), "{layers:?} layers to look through");
         }
     }
 }

@@ -40,7 +40,7 @@ pub fn ask_for_rows_of(
     states.iter().for_each(|state| state.index.ask_for_places(user));
     let (mut asked, mut count) = ([Asked::default(); CONVERSATIONS_MAX], 0);
     for (at, state) in states.iter().enumerate() {
-        for &id in state.index.places_in_memory(user).flatten().take(CONVERSATIONS_MAX - count) {
+        for id in state.index.places_in_memory(user).take(CONVERSATIONS_MAX - count) {
             let (member_hash, conversation_hash) = (state.members.hash(&(id, user)), state.conversations.hash(&id));
             asked[count] = Asked { state: at, id, member_hash, conversation_hash };
             count += 1;

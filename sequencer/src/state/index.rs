@@ -13,7 +13,7 @@ use hashbrown::DefaultHashBuilder;
 use logstore::id::{ConversationId, ConversationName, UserId};
 use smallvec::SmallVec;
 
-use crate::store::{Sharded, Table, Weigh};
+use crate::store::{Sharded, Table, Weigh, parts_to_fold};
 
 /// Most parts of each map of a layer.
 const PARTS: usize = 1024;
@@ -132,44 +132,47 @@ impl MemberIndex {
     }
 
     /// The conversations of a user whose rows it knows of, in no order.
+    #[inline]
     pub(super) fn conversations_of(&self, user: UserId) -> impl Iterator<Item = ConversationId> {
         self.layers().filter_map(move |layer| layer.conversations.find(&self.hasher, &user)).flatten().copied()
     }
 
-    /// Begins to load the tags that say where a user's places are. The layers are spelled out: [`Self::layers`] takes so many instructions that
-    /// the next shard's loads would begin too late.
+    /// Those and what is kept of sealed ones; some may come twice.
+    #[inline]
+    pub(super) fn places_in_memory(&self, user: UserId) -> impl Iterator<Item = ConversationId> {
+        let kept = self.base.is_none().then(|| self.sealed_of(user)).flatten();
+        self.conversations_of(user).chain(kept.unwrap_or_default().iter().copied())
+    }
+
+    /// Begins to load the tags that say where a user's places are.
     #[inline]
     pub(super) fn ask_for_tags(&self, user: UserId) {
-        let hash = self.hasher.hash_one(user);
-        self.current.conversations.ask_for_tags(hash);
-        for layer in &self.frozen {
-            layer.conversations.ask_for_tags(hash);
-        }
-        match &self.base {
-            Some(base) => base.conversations.ask_for_tags(hash),
-            None => self.sealed.ask_for_tags(self.sealed.hash(&user)),
-        }
+        self.ask_all(user, Sharded::ask_for_tags, Table::ask_for_tags);
     }
 
     /// Asks for his places.
     #[inline]
     pub(super) fn ask_for_places(&self, user: UserId) {
-        let hash = self.hasher.hash_one(user);
-        self.current.conversations.ask_for_row(hash);
-        for layer in &self.frozen {
-            layer.conversations.ask_for_row(hash);
-        }
-        match &self.base {
-            Some(base) => _ = base.conversations.ask_for_row(hash),
-            None => self.sealed.ask_for_row(self.sealed.hash(&user)),
-        }
+        self.ask_all(user, |layer, hash| _ = layer.ask_for_row(hash), Table::ask_for_row);
     }
 
-    /// All that memory has of a user's places, what is kept of sealed ones too; some may come twice.
+    /// The layers are spelled out: [`Self::layers`] takes so many instructions that the next shard's loads would begin too late.
     #[inline]
-    pub(super) fn places_in_memory(&self, user: UserId) -> impl Iterator<Item = &[ConversationId]> {
-        let layers = self.layers().filter_map(move |layer| layer.conversations.find(&self.hasher, &user));
-        layers.map(Places::as_slice).chain(self.base.is_none().then(|| self.sealed_of(user)).flatten())
+    fn ask_all(
+        &self,
+        user: UserId,
+        of_layer: impl Fn(&Sharded<UserId, Places>, u64),
+        of_sealed: impl Fn(&Table<UserId, Places>, u64),
+    ) {
+        let hash = self.hasher.hash_one(user);
+        of_layer(&self.current.conversations, hash);
+        for layer in &self.frozen {
+            of_layer(&layer.conversations, hash);
+        }
+        match &self.base {
+            Some(base) => of_layer(&base.conversations, hash),
+            None => of_sealed(&self.sealed, self.sealed.hash(&user)),
+        }
     }
 
     /// The users of one class whose rows it knows of, once for each layer; `None`: there is no such class.
@@ -194,6 +197,7 @@ impl MemberIndex {
     }
 
     /// How many frozen generations there are.
+    #[cfg(test)]
     pub(super) fn frozen_count(&self) -> usize {
         self.frozen.len()
     }
@@ -210,8 +214,12 @@ impl MemberIndex {
         is_whole.then(|| self.frozen[place].clone())
     }
 
-    /// Folds one part of the oldest frozen generation down, once there are more than `kept`, or lets go of it.
+    /// Folds some of the oldest frozen generation down, once there are more than `kept`, or lets go of it.
     pub(super) fn fold_step(&mut self, kept: usize) {
+        (0..parts_to_fold(self.frozen.len(), kept)).for_each(|_| self.fold_part(kept));
+    }
+
+    fn fold_part(&mut self, kept: usize) {
         if self.frozen.len() <= kept {
             return;
         }

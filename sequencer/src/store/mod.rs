@@ -14,6 +14,7 @@ mod weigh;
 pub use ahead::ask_for_lines;
 pub(crate) use ahead::{Sought, ask_for, ask_for_all};
 pub use overlay::Table;
+pub(crate) use overlay::parts_to_fold;
 pub use prefetch::{LoadJob, Loaded, Prefetch};
 pub use sealed::{RawScanned, SealedRows};
 pub(crate) use sharded::{Sharded, class_of};

@@ -69,6 +69,7 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
     }
 
     /// How many frozen generations there are: each is one more place to look.
+    #[cfg(test)]
     pub(crate) fn layers(&self) -> usize {
         self.frozen.len()
     }
@@ -201,9 +202,13 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         self.base.insert(hash, key, Cached::new(row), |k| self.hasher.hash_one(k)).is_none()
     }
 
-    /// Folds one part of the oldest frozen generation down, once there are more than `kept`: its values are written over
+    /// Folds some of the oldest frozen generation down, once there are more than `kept`: its values are written over
     /// those below. Called after every entry, so that no entry pays for a whole generation. Waits for whoever reads it.
     pub fn fold_step(&mut self, kept: usize) {
+        (0..parts_to_fold(self.frozen.len(), kept)).for_each(|_| self.fold_part(kept));
+    }
+
+    fn fold_part(&mut self, kept: usize) {
         if self.frozen.len() <= kept {
             return;
         }
@@ -287,6 +292,14 @@ fn below<'a, K: Eq, V>(
         Some(row) => Some(Some(row)),
         None => loaded.get(hash, is_key).map(Option::as_ref),
     }
+}
+
+/// Parts that are folded after an entry. One as a rule: a generation has a thousand at most, and more entries than that. Small generations
+/// would come faster than they are folded, and every look goes through all that wait: twice as many for each of them.
+pub(crate) fn parts_to_fold(frozen: usize, kept: usize) -> usize {
+    /// With so many waiting one is folded every 16 entries: faster than any are sealed.
+    const DOUBLINGS_MAX: usize = 6;
+    frozen.checked_sub(kept + 1).map_or(0, |waiting| 1 << waiting.min(DOUBLINGS_MAX))
 }
 
 #[cfg(test)]
