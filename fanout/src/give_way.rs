@@ -6,7 +6,7 @@
 //! And it rests now and then. A container or virtual machine that has used up its quota of CPU is stopped altogether until the next tenth of a
 //! second begins: whatever keeps all cores busy, at whatever priority, has that happen to everybody.
 //!
-//! What always holds: beside a program that takes all it gets, where each step would cost a slice, a thread still has a quarter of its core.
+//! What always holds: beside a program that takes all it gets, where each step would cost a slice, a thread still has an eighth of its core.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -17,8 +17,10 @@ use parking_lot::Mutex;
 const STINT: Duration = Duration::from_millis(5);
 /// At least: timers round up to the next millisecond.
 const REST: Duration = Duration::from_millis(1);
-/// Who gives the core back within this time gives way too, or had little to do.
-const BRIEF: Duration = Duration::from_micros(500);
+/// Those who give the core back within this time give way too, or had little to do.
+const BRIEF: Duration = Duration::from_millis(1);
+/// So many threads may give way to each other on one core: the workers of a gateway and a core that the system has put there together.
+const SHARING: u32 = 4;
 
 static PACE: Mutex<Option<Pace>> = Mutex::new(None);
 
@@ -63,8 +65,8 @@ fn offer_core(now: impl Fn() -> Instant, offer: impl FnOnce()) {
     if before >= KEPT_UNTIL.get() {
         offer();
         let after = now();
-        // Less than the other had, or two who give way to each other would keep it longer each time.
-        KEPT_UNTIL.set(after + (after - before).saturating_sub(BRIEF) / 2);
+        // Less than each of the others had, or after one long wait all would keep it longer each time.
+        KEPT_UNTIL.set(after + (after - before).saturating_sub(BRIEF) / SHARING);
     }
 }
 
@@ -89,7 +91,20 @@ mod tests {
     #[test]
     fn who_is_brief_is_let_in_after_every_step_and_who_is_not_after_less_than_he_took() {
         assert_eq!(offers(Duration::from_micros(400)), 600);
-        assert_eq!(offers(Duration::from_micros(2500)), 60);
+        assert_eq!(offers(Duration::from_millis(3)), 120);
+    }
+
+    #[test]
+    fn four_who_give_way_to_each_other_are_brief_again_soon_after_one_long_wait() {
+        let (time, step) = (Cell::new(KEPT_UNTIL.get()), Duration::from_micros(100));
+        let mut taken = Duration::from_millis(10);
+        for _ in 0..10 {
+            offer_core(|| time.get(), || time.set(time.get() + taken));
+            // Each of the others has waited as long, and does the same.
+            taken = 3 * (KEPT_UNTIL.get() - time.get() + step);
+            time.set(KEPT_UNTIL.get());
+        }
+        assert_eq!(taken, 3 * step);
     }
 
     #[test]
