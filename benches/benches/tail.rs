@@ -107,7 +107,7 @@ fn one_crowd(c: &mut Criterion) {
     let (mut hub, entry) = (crowded(), entry(1, |_| ConversationId::group(0)));
     group.bench_function("dispatch of 256 records", |b| b.iter(|| black_box(hub.dispatch(&entry, &[]))));
     group.bench_function("the end of its gateway", |b| {
-        b.iter_batched_ref(crowded, |hub| hub.forget(GatewayId(1)), BatchSize::LargeInput);
+        b.iter_batched_ref(crowded, |hub| hub.forget(GatewayId(1), &hub.users_at(GatewayId(1))), BatchSize::LargeInput);
     });
     group.finish();
 }

@@ -124,12 +124,15 @@ impl Audience {
         self.take_out(user, |other| *other == listener);
     }
 
-    /// Removes every connection of a gateway.
-    pub fn forget(&mut self, gateway: GatewayId) {
+    /// Who has a connection at a gateway.
+    pub fn users_at(&self, gateway: GatewayId) -> Vec<UserId> {
         let is_there = |announced: &Announced| announced.listeners.iter().any(|l| l.gateway == gateway);
-        let there = self.users.iter().filter(|(_, announced)| is_there(announced));
-        let users: Vec<UserId> = there.map(|(user, _)| *user).collect();
-        users.into_iter().for_each(|user| self.take_out(user, |listener| listener.gateway == gateway));
+        self.users.iter().filter(|(_, announced)| is_there(announced)).map(|(user, _)| *user).collect()
+    }
+
+    /// Removes the connections that these users have at a gateway.
+    pub fn forget(&mut self, gateway: GatewayId, users: &[UserId]) {
+        users.iter().for_each(|&user| self.take_out(user, |listener| listener.gateway == gateway));
     }
 
     /// Removes some of a user's connections, and him with the last one.
@@ -250,6 +253,10 @@ mod tests {
         heard
     }
 
+    fn forget(audience: &mut Audience, gateway: u64) {
+        audience.forget(GatewayId(gateway), &audience.users_at(GatewayId(gateway)));
+    }
+
     #[test]
     fn a_direct_reaches_every_connection_of_both_without_having_been_named() {
         let mut audience = Audience::default();
@@ -299,9 +306,9 @@ mod tests {
         audience.announce(listener(1), ANN, [(GROUP, SeqId(1))].into_iter());
         audience.announce(elsewhere, ANN, std::iter::empty());
         audience.announce(listener(2), BEN, [(GROUP, SeqId(1))].into_iter());
-        audience.forget(GatewayId(1));
+        forget(&mut audience, 1);
         assert_eq!(heard(&mut audience, GROUP, 2), vec![9]);
-        audience.forget(GatewayId(2));
+        forget(&mut audience, 2);
         assert!(audience.is_empty() && audience.groups.is_empty());
     }
 
@@ -311,7 +318,7 @@ mod tests {
         let again = Listener { gateway: GatewayId(2), ..listener(1) };
         audience.announce(listener(1), ANN, [(GROUP, SeqId(1))].into_iter());
         audience.announce(again, ANN, std::iter::empty());
-        audience.forget(GatewayId(1));
+        forget(&mut audience, 1);
         // An announcement over the first link that took effect too late is taken back.
         audience.detach(listener(1), ANN);
         assert_eq!(heard(&mut audience, GROUP, 2), vec![1]);
@@ -334,7 +341,7 @@ mod tests {
         audience.leave(GROUP, ANN);
         audience.leave(GROUP, BEN);
         assert_eq!(heard(&mut audience, GROUP, 8), vec![5]);
-        audience.forget(GatewayId(1));
+        forget(&mut audience, 1);
         assert!(audience.is_empty() && audience.groups.is_empty());
     }
 

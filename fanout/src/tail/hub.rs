@@ -69,9 +69,14 @@ impl Hub {
         self.audience.detach(listener, user);
     }
 
-    /// Takes every connection of a gateway out of the audience.
-    pub fn forget(&mut self, gateway: GatewayId) {
-        self.audience.forget(gateway);
+    /// Who has a connection at a gateway.
+    pub fn users_at(&self, gateway: GatewayId) -> Vec<UserId> {
+        self.audience.users_at(gateway)
+    }
+
+    /// Takes the connections that these users have at a gateway out of the audience.
+    pub fn forget(&mut self, gateway: GatewayId, users: &[UserId]) {
+        self.audience.forget(gateway, users);
     }
 
     /// Forgets everyone: a part of the tail was lost, and with it who joined and left.

@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::service::ConversationSummary;
-use crate::{Code, Fault, Limits};
+use crate::{Code, Fault, Limits, give_way};
 
 mod attach;
 mod audience;
@@ -189,6 +189,8 @@ struct ShardTail {
 const CATCH_UP_WAIT: Duration = Duration::from_millis(200);
 /// Gateways that come from other replicas at once: the others wait for their turn.
 const JOINING_MAX: usize = 4;
+/// Users of a gateway that is gone: a tenth of a millisecond.
+const FORGOTTEN_IN_A_TURN: usize = 128;
 /// Cursors on their way to other nodes. What finds no room comes with the log.
 const PASSED_MAX: usize = 1 << 14;
 
@@ -230,12 +232,18 @@ impl Tails {
         self.sinks.add(gateway, sink);
     }
 
-    /// Forgets a gateway, and every connection that it has announced.
-    pub fn unregister(&self, gateway: GatewayId) {
+    /// Forgets a gateway, and every connection that it has announced: a few at a time, for everybody else's messages need the same locks.
+    /// Its id is not to be registered again.
+    pub async fn unregister(&self, gateway: GatewayId) {
+        let gone = self.clock.now();
         self.sinks.remove(gateway);
-        self.whereabouts.forget(gateway);
-        self.tails.iter().for_each(|tail| tail.hub.lock().forget(gateway));
-        self.presences.forget(gateway, self.clock.now());
+        in_turns(self.presences.users_at(gateway), |some| self.presences.forget(gateway, some, gone)).await;
+        // Before the hubs: until then they may be put into one.
+        self.whereabouts.forget(gateway).await;
+        for tail in &self.tails {
+            let users = tail.hub.lock().users_at(gateway);
+            in_turns(users, |some| tail.hub.lock().forget(gateway, some)).await;
+        }
     }
 
     /// Who is there.
@@ -334,6 +342,13 @@ impl Tails {
 
     fn tail(&self, shard: ShardId) -> Option<&Arc<ShardTail>> {
         self.tails.binary_search_by_key(&shard, |tail| tail.id).ok().map(|slot| &self.tails[slot])
+    }
+}
+
+async fn in_turns(users: Vec<UserId>, forget: impl Fn(&[UserId])) {
+    for some in users.chunks(FORGOTTEN_IN_A_TURN) {
+        forget(some);
+        give_way().await;
     }
 }
 

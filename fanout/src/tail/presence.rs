@@ -144,12 +144,17 @@ impl Presences {
         self.0.lock().take_out(user, now, |device| (device.gateway, device.connection) == (gateway, connection));
     }
 
-    /// A gateway has gone, and with it every device.
-    pub fn forget(&self, gateway: GatewayId, now: TimeMs) {
-        let mut known = self.0.lock();
+    /// Who has a device at a gateway.
+    pub fn users_at(&self, gateway: GatewayId) -> Vec<UserId> {
+        let known = self.0.lock();
         let there = known.devices.iter().filter(|(_, devices)| devices.iter().any(|device| device.gateway == gateway));
-        let users: Vec<UserId> = there.map(|(user, _)| *user).collect();
-        users.into_iter().for_each(|user| known.take_out(user, now, |device| device.gateway == gateway));
+        there.map(|(user, _)| *user).collect()
+    }
+
+    /// A gateway has gone, and with it the devices that these users had there.
+    pub fn forget(&self, gateway: GatewayId, users: &[UserId], now: TimeMs) {
+        let mut known = self.0.lock();
+        users.iter().for_each(|&user| known.take_out(user, now, |device| device.gateway == gateway));
     }
 
     /// Somebody's devices here, the oldest first.
@@ -229,7 +234,7 @@ mod tests {
         presences.come(ANN, device(2, 2));
         presences.set_background(ANN, ConnectionId(1), true);
         assert_eq!(presences.of(ANN).standing, Standing::Online);
-        presences.forget(GatewayId(2), TimeMs(7));
+        presences.forget(GatewayId(2), &presences.users_at(GatewayId(2)), TimeMs(7));
         assert_eq!(presences.of(ANN).standing, Standing::Background);
         presences.go(ANN, GatewayId(1), ConnectionId(1), TimeMs(9));
         assert_eq!(presences.of(ANN), Presence { user: ANN, standing: Standing::Offline, last_seen: TimeMs(9) });

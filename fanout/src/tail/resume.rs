@@ -69,7 +69,7 @@ impl Tails {
         }
         if !self.sinks.has(gateway) {
             // It has gone meanwhile, and they would stay.
-            self.unregister(gateway);
+            self.unregister(gateway).await;
         }
         Resume { gateway, connections: taken.into() }
     }

@@ -18,6 +18,7 @@ use super::gaps::Gaps;
 use super::map::Map;
 use super::marks::{Lanes, Marks};
 use super::{GatewayId, Hub, Listener};
+use crate::give_way;
 
 /// Tables of those who wait: of a million users one has 4,000, and doubles in a tenth of a millisecond.
 const STRIPES: usize = 256;
@@ -78,12 +79,13 @@ impl Whereabouts {
     }
 
     /// The same of every connection of a gateway.
-    pub fn forget(&self, gateway: GatewayId) {
+    pub async fn forget(&self, gateway: GatewayId) {
         for stripe in &self.waiting {
             stripe.lock().retain(|connections| {
                 connections.retain(|(listener, _)| listener.gateway != gateway);
                 !connections.is_empty()
             });
+            give_way().await;
         }
     }
 
@@ -122,14 +124,14 @@ mod tests {
         assert_eq!(placed(&whereabouts), [1], "the second may be on its way from another replica, and behind");
     }
 
-    #[test]
-    fn who_has_gone_by_himself_or_with_his_gateway_leaves_nothing_behind() {
+    #[tokio::test]
+    async fn who_has_gone_by_himself_or_with_his_gateway_leaves_nothing_behind() {
         let whereabouts = Whereabouts::new();
         for listener in [listener(1, 1), listener(1, 2), listener(2, 3)] {
             whereabouts.wait(listener, ANN);
         }
         whereabouts.detach(listener(1, 1), ANN);
-        whereabouts.forget(GatewayId(2));
+        whereabouts.forget(GatewayId(2)).await;
         assert_eq!(placed(&whereabouts), [2]);
         whereabouts.detach(listener(1, 2), ANN);
         assert!(whereabouts.stripe(ANN).lock().is_empty());

@@ -377,6 +377,18 @@ async fn a_failover_wakes_nobody_for_what_he_was_woken_for_before() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_lost_gateway_is_forgotten_a_few_at_a_time_and_altogether() {
+    let world = World::new().await;
+    (1..=1000).for_each(|user| _ = world.comes(UserId(user)));
+    let left = || world.tails.presences().users_at(GATEWAY).len();
+    let mut forgetting = Box::pin(world.tails.unregister(GATEWAY));
+    assert!(futures::FutureExt::now_or_never(&mut forgetting).is_none());
+    assert!((500..1000).contains(&left()), "others have a turn while {} are left", left());
+    forgetting.await;
+    assert_eq!(left(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_lost_gateway_wakes_only_who_does_not_come_back() {
     let world = World::new().await;
     let [ann, ben, cam, dan] = world.users(["ann", "ben", "cam", "dan"]).await;
@@ -384,7 +396,7 @@ async fn a_lost_gateway_wakes_only_who_does_not_come_back() {
     let group = world.group(ann, &[ben, cam, dan]).await;
     world.comes(ben);
     world.comes(cam);
-    world.tails.unregister(GATEWAY);
+    world.tails.unregister(GATEWAY).await;
     let seq = world.say(ann, group, "is anybody there?").await;
     assert_eq!(woken.next().await.user, dan, "he was not there before either");
 

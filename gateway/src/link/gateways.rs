@@ -252,7 +252,8 @@ impl Drop for Following {
         // First: whoever announces from now on takes it back himself.
         followed.end();
         served.links.lock().remove(link);
-        served.core.tails.unregister(followed.id());
+        let (tails, gateway) = (served.core.tails.clone(), followed.id());
+        tokio::spawn(async move { tails.unregister(gateway).await });
         let senders = std::mem::take(&mut *followed.senders.lock());
         senders.into_iter().for_each(|connection| served.core.forget(connection));
     }
