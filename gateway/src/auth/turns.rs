@@ -11,8 +11,8 @@ use tokio::sync::Semaphore;
 
 /// Checked at once. More would be no faster where cores are few, and where they are many this is some 20,000 a second.
 const TURNS: usize = 2;
-/// How long a turn is kept for a check that somebody else makes: who is far away, or gone, is not busy with it.
-const KEPT_FOR: Duration = Duration::from_millis(2);
+/// How long a turn is kept for a check that somebody else makes: who is far away, or gone, is not busy with it. Timers round it up.
+const KEPT_FOR: Duration = Duration::from_millis(1);
 
 /// Whoever has much to do with signatures keeps one.
 pub(crate) struct Turns(Semaphore);

@@ -40,7 +40,7 @@ impl Gateway {
         let exchanged = if is_api_key(shown) { Some(self.exchange(shown).await?) } else { None };
         let token = exchanged.as_deref().unwrap_or(shown);
         let verifies = self.core().verifies();
-        let claims = if verifies { self.tokens.read(token, self.now())? } else { self.verify(token).await? };
+        let claims = if verifies { self.read(token).await? } else { self.verify(token).await? };
         self.core().introduce(connection, token);
         let caller = Caller { connection: connection.id(), ..Caller::of(&claims) };
         let showing = self.showing.acquire().await;

@@ -49,7 +49,7 @@ const DRAIN_LOOK: Duration = Duration::from_millis(10);
 pub struct Gateway {
     id: GatewayId,
     core: Arc<dyn Core>,
-    pub(super) tokens: Arc<dyn Verifier>,
+    tokens: Arc<dyn Verifier>,
     limits: Arc<Limits>,
     clock: Arc<dyn Clock>,
     shards: Arc<[ShardId]>,
@@ -63,7 +63,7 @@ pub struct Gateway {
     waiting: Semaphore,
     checking: Turns,
     pub(super) showing: Semaphore,
-    /// One a worker: what others ask a core for waits behind so many tokens.
+    /// One for two workers: those who come set the pace of all that follows for them, and are to leave half of the machine to who is here.
     pub(super) asking: Turns,
     pub(super) waking: Arc<Line>,
     stopping: CancellationToken,
@@ -91,7 +91,7 @@ impl Gateway {
             waiting: Semaphore::new(ATTACHING_MAX),
             checking: Turns::default(),
             showing: Semaphore::new(SHOWN_MAX),
-            asking: Turns::of(workers),
+            asking: Turns::of(workers.div_ceil(2)),
             waking: Arc::new(Line::new(workers)),
             stopping: CancellationToken::new(),
             runtime: Handle::current(),
@@ -156,6 +156,11 @@ impl Gateway {
     /// Who a client is that shows its token, if that is good.
     pub(super) async fn verify(&self, token: &str) -> Result<Claims, Fault> {
         self.checking.take(|| self.tokens.verify(token, self.now())).await
+    }
+
+    /// Who he says that he is. In turns too: hundreds greet in the same moment.
+    pub(super) async fn read(&self, token: &str) -> Result<Claims, Fault> {
+        self.checking.take(|| self.tokens.read(token, self.now())).await
     }
 
     pub(crate) fn limits(&self) -> &Limits {
