@@ -22,7 +22,16 @@ const WARMUP: f64 = 1.0;
 /// Seconds of a turn of [`on_and_off`]: the host's moods last longer.
 const TURN: f64 = 1.0;
 
-/// What is told of the load.
+/// What became of the load.
+#[derive(Default)]
+pub struct Beside {
+    rate: f64,
+    alone: Latency,
+    beside: Latency,
+    faults: u64,
+}
+
+/// What is told of it.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct BesideReport {
     /// Messages a second.
@@ -53,12 +62,12 @@ fn load(rate: f64, seconds: f64) -> send::Args {
 
 /// One load for so long, while `large` begins and ends again and again, in a thread of its own. What the machine does to p99 from one minute to
 /// the next is severalfold; so it does the same to both.
-pub fn in_turns<E: Into<Failure> + Send>(
+pub fn in_turns(
     (rate, seconds): (f64, f64),
     target: &Target,
     servers: &[SocketAddr],
-    large: impl FnOnce(Window) -> Result<Turns, E> + Send,
-) -> Result<BesideReport, Failure> {
+    large: impl FnOnce(Window) -> Result<Turns, Failure> + Send,
+) -> Result<Beside, Failure> {
     let mut traffic = Traffic::beside(&load(rate, seconds), target, servers)?;
     traffic.keep_each()?;
     let window = Window::after(WARMUP, seconds);
@@ -67,10 +76,10 @@ pub fn in_turns<E: Into<Failure> + Send>(
         let received = traffic.run(window, || ())?;
         anyhow::Ok((received, large.join().map_err(|_| anyhow::anyhow!("the load beside panicked"))?))
     })?;
-    let turns = turns.map_err(Into::into)?;
-    let (alone_ms, beside_ms) = (due_in(&turns.alone, &received.each), due_in(&turns.beside, &received.each));
+    let turns = turns?;
+    let (alone, beside) = (due_in(&turns.alone, &received.each), due_in(&turns.beside, &received.each));
     let faults = Verdict::of(&received.findings, traffic.senders.counts()).faults();
-    Ok(BesideReport { rate, alone_ms, beside_ms, ratio: beside_ms.p99 / alone_ms.p99, faults })
+    Ok(Beside { rate, alone, beside, faults })
 }
 
 /// [`in_turns`] of equal length, some `seconds` of each kind in all. `large` begins at once, a little before the window it is given, goes on
@@ -84,7 +93,7 @@ pub fn on_and_off(
     let turn = TURN.min(seconds / 2.0);
     let lead = turn / 4.0;
     let sleep_until = |ns: u64| std::thread::sleep(Duration::from_nanos(ns.saturating_sub(monotonic_ns())));
-    in_turns((rate, 2.5 * seconds), target, servers, |window| {
+    let beside = in_turns((rate, 2.5 * seconds), target, servers, |window| {
         let mut turns = Turns::default();
         sleep_until(window.from_ns);
         while turns.beside.is_empty() || Window::after(turn + lead, turn).to_ns <= window.to_ns {
@@ -95,12 +104,13 @@ pub fn on_and_off(
             turns.alone.push(alone);
             turns.beside.push(beside);
         }
-        Ok::<_, Failure>(turns)
-    })
+        Ok(turns)
+    })?;
+    Ok(beside.report())
 }
 
 /// How long those messages took that were due in one of the windows.
-fn due_in(windows: &[Window], each: &[(u64, u64)]) -> Percentiles {
+fn due_in(windows: &[Window], each: &[(u64, u64)]) -> Latency {
     let mut latency = Latency::new();
     for &(due_ns, took_ns) in each {
         let next = windows.partition_point(|window| window.to_ns <= due_ns);
@@ -108,7 +118,22 @@ fn due_in(windows: &[Window], each: &[(u64, u64)]) -> Percentiles {
             latency.record(took_ns);
         }
     }
-    latency.percentiles()
+    latency
+}
+
+impl Beside {
+    /// Takes in another run of the same load.
+    pub fn add(&mut self, other: &Beside) {
+        self.alone.add(&other.alone);
+        self.beside.add(&other.beside);
+        (self.rate, self.faults) = (other.rate, self.faults + other.faults);
+    }
+
+    /// What is told of it.
+    pub fn report(&self) -> BesideReport {
+        let (alone_ms, beside_ms) = (self.alone.percentiles(), self.beside.percentiles());
+        BesideReport { rate: self.rate, alone_ms, beside_ms, ratio: beside_ms.p99 / alone_ms.p99, faults: self.faults }
+    }
 }
 
 impl BesideReport {
@@ -128,6 +153,6 @@ mod tests {
     fn a_message_counts_for_the_turn_in_which_it_was_due_and_between_turns_for_none() {
         let windows = [(10, 20), (40, 50)].map(|(from_ns, to_ns)| Window { from_ns, to_ns });
         let each = [(9, 900), (10, 1), (20, 900), (49, 2), (50, 900)].map(|(due_ns, ms)| (due_ns, ms * 1_000_000));
-        assert_eq!(due_in(&windows, &each).max.round(), 2.0);
+        assert_eq!(due_in(&windows, &each).percentiles().max.round(), 2.0);
     }
 }

@@ -40,6 +40,11 @@ impl Latency {
         self.0.saturating_record_n(ns, count);
     }
 
+    /// Adds all of another.
+    pub fn add(&mut self, other: &Latency) {
+        self.0.add(&other.0).expect("both have the same bounds");
+    }
+
     /// All of them as (duration, how many), for another process to add up.
     pub fn counts(&self) -> Vec<(u64, u64)> {
         self.0.iter_recorded().map(|value| (value.value_iterated_to(), value.count_at_value())).collect()

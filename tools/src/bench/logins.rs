@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 use super::arrivals::Arrivals;
-use super::beside::{BesideReport, Turns, in_turns};
+use super::beside::{BesideReport, on_and_off};
 use super::latency::{Latency, Percentiles};
 use super::poll::monotonic_ns;
 use super::send::plan::Window;
@@ -27,10 +27,6 @@ use crate::output::Globals;
 const GATE_BESIDE: f64 = 1.3;
 /// Logins come over so many connections.
 const CONNECTIONS: usize = 8;
-/// Seconds that are measured of a turn, with logins or without.
-const TURN: f64 = 0.5;
-/// Seconds of logins before: by then passwords queue.
-const WARMUP: f64 = 0.1;
 /// Of a server that is started for it. The queue is full all the time, however long it is; a short one is empty soon after a turn.
 const SHORT_QUEUE: &str = "limits.password_queue=8";
 /// How often it is looked whether a login is due.
@@ -48,8 +44,8 @@ pub struct Args {
     /// Messages a second between others
     #[arg(long, default_value_t = 1000.0)]
     beside: f64,
-    /// Seconds in which half seconds with logins and without take turns
-    #[arg(long, default_value_t = 90.0)]
+    /// Seconds measured with logins, and as many without, in turns
+    #[arg(long, default_value_t = 36.0)]
     seconds: f64,
     #[command(flatten)]
     target: TargetArgs,
@@ -62,6 +58,8 @@ struct Answers {
     busy: u64,
     others: u64,
     turns: usize,
+    /// Of all turns with logins.
+    measured_ns: u64,
 }
 
 /// What is told.
@@ -90,49 +88,34 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     let target = Target::open(&args.target, globals, 1, &[SHORT_QUEUE.into()])?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (name, server) = runtime.block_on(register(&target))?;
+    let connections = runtime.block_on(connect_all(&server))?;
     eprintln!("bench: {} messages/s between two, and in turns {} logins/s beside them", args.beside, args.rate);
     let answers = Arc::new(Mutex::new(Answers::default()));
-    let beside = in_turns((args.beside, args.seconds), &target, &target.servers(&server)?, |window| {
+    let beside = on_and_off((args.beside, args.seconds), &target, &target.servers(&server)?, |window| {
         // Who signs in does so from another machine.
         fanout::run_when_idle();
-        runtime.block_on(take_turns(&server, name.into(), args.rate, window, &answers))
+        runtime.block_on(sign_in(&connections, &name, args.rate, window, &answers));
+        Ok(())
     })?;
     tell(&report(args, &answers.lock(), beside), globals.output)
 }
 
 /// Somebody new who has a password; and where the server is.
-async fn register(target: &Target) -> Result<(String, String), Failure> {
+async fn register(target: &Target) -> Result<(Arc<str>, String), Failure> {
     let (_, server) = connect(&target.admin, &target.globals).await?;
     let (connection, _) = Connection::connect(&server, Options::default()).await?;
     let request = MessageClock::default().id();
     let name = format!("bench-login-{:016x}", request.0 as u64);
     connection.register(&name, PASSWORD, request).await?;
-    Ok((name, server))
+    Ok((name.into(), server))
 }
 
-/// Turns without logins and with them, as many as end within the window.
-async fn take_turns(
-    server: &str,
-    name: Arc<str>,
-    rate: f64,
-    window: Window,
-    answers: &Arc<Mutex<Answers>>,
-) -> anyhow::Result<Turns> {
-    let (mut connections, mut turns) = (Vec::new(), Turns::default());
+async fn connect_all(server: &str) -> Result<Vec<Connection>, Failure> {
+    let mut connections = Vec::new();
     for _ in 0..CONNECTIONS {
         connections.push(Connection::connect(server, Options::default()).await?.0);
     }
-    tokio::time::sleep(Duration::from_nanos(window.from_ns.saturating_sub(monotonic_ns()))).await;
-    while Window::after(TURN + WARMUP, TURN).to_ns <= window.to_ns {
-        turns.alone.push(Window::after(0.0, TURN));
-        tokio::time::sleep(Duration::from_secs_f64(TURN)).await;
-        let turn = Window::after(WARMUP, TURN);
-        sign_in(&connections, &name, rate, turn, answers).await;
-        turns.beside.push(turn);
-    }
-    answers.lock().turns = turns.beside.len();
-    anyhow::ensure!(!turns.beside.is_empty(), "there was no time for a turn: more --seconds");
-    Ok(turns)
+    Ok(connections)
 }
 
 /// Offers logins until the window closes, and waits for their answers.
@@ -161,6 +144,9 @@ async fn sign_in(
         tokio::time::sleep(LOOK_EVERY).await;
     }
     while tasks.join_next().await.is_some() {}
+    let answers = &mut *answers.lock();
+    answers.turns += 1;
+    answers.measured_ns += window.to_ns - window.from_ns;
 }
 
 impl Answers {
@@ -180,7 +166,7 @@ fn report(args: &Args, answers: &Answers, beside: BesideReport) -> Report {
     let signed_in: u64 = answers.signed_in.counts().iter().map(|(_, count)| count).sum();
     Report {
         offered_per_s: args.rate,
-        signed_in_per_s: signed_in as f64 / TURN / answers.turns as f64,
+        signed_in_per_s: signed_in as f64 / Duration::from_nanos(answers.measured_ns).as_secs_f64(),
         signed_in_ms: answers.signed_in.percentiles(),
         busy: answers.busy,
         others: answers.others,

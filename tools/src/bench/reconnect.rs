@@ -3,6 +3,8 @@
 //! They are members of one group to which somebody goes on writing, so the checker sees whether anybody misses anything or hears it in
 //! another order. Beside them others, who were at the living gateway all the time, write to each other as before: the storm is all that
 //! differs between those of their messages that are compared.
+//!
+//! A storm has so few of those that one stall of the disk is its p99. So there are several, each on processes that have not seen one yet.
 
 use std::time::Duration;
 
@@ -10,16 +12,18 @@ use clap::Args as ClapArgs;
 use gateway::config::Config;
 use serde::Serialize;
 
-use super::beside::{BesideReport, Turns, in_turns};
+use super::beside::{Beside, BesideReport, Turns, in_turns};
 use super::cpu::Cpu;
 use super::crowd::plan::Order;
-use super::crowd::{Arrival, Crowd, CrowdReport};
+use super::crowd::{Arrival, Crowd};
+use super::disk_syncs::{self, SyncsUpto};
 use super::group::Group;
 use super::latency::{Latency, Percentiles};
 use super::local::LocalCluster;
-use super::poll::{monotonic_ns, raise_open_files};
+use super::page::Page;
+use super::poll::monotonic_ns;
 use super::send::plan::{Texts, Window};
-use super::send::sender::{Counts, Load, Senders};
+use super::send::sender::{Load, Senders};
 use super::target::{Target, TargetArgs};
 use super::told::{Gate, Told, tell};
 use super::verdict::Verdict;
@@ -54,7 +58,10 @@ pub struct Args {
     /// Messages a second between those who stay
     #[arg(long, default_value_t = 500.0)]
     beside: f64,
-    /// Seconds measured; the gateway dies after a quarter of them
+    /// Storms, each with a core and gateways of its own
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+    storms: u32,
+    /// Seconds measured for each; the gateway dies after a quarter of them
     #[arg(long, default_value_t = 20.0)]
     seconds: f64,
     /// Another setting of all three: KEY=VALUE
@@ -66,7 +73,7 @@ pub struct Args {
 #[derive(Clone, Debug, Serialize)]
 struct Report {
     members: u32,
-    /// Seconds from the gateway's death until the last one was caught up.
+    /// Seconds from the gateway's death until the last one was caught up, in the longest storm.
     all_caught_up_s: f64,
     /// From the moment each wanted to be back until it was caught up.
     attach_ms: Percentiles,
@@ -79,9 +86,28 @@ struct Report {
     verdict: Verdict,
     /// Told again to who came back: allowed, the cursor may lag.
     repeated: u64,
-    /// Those who stayed.
+    /// Those who stayed, of all storms together.
     stayed: BesideReport,
+    /// And of each.
+    stayed_by_storm: Vec<BesideReport>,
+    /// Of the cores' journals, in the storms and around them.
+    syncs: Vec<SyncsUpto>,
     gates: Vec<Gate>,
+}
+
+/// What the storms so far have come to.
+#[derive(Default)]
+struct Storms {
+    longest: Duration,
+    back: Arrival,
+    cpu_seconds: f64,
+    sent: u64,
+    deliveries: u64,
+    repeated: u64,
+    verdict: Verdict,
+    stayed: Vec<Beside>,
+    /// By how much the counters of cores grew.
+    grown: Page,
 }
 
 /// Runs it.
@@ -91,38 +117,87 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
             return Err(Failure::Usage("--rate, --beside and --seconds must be above 0".into()));
         }
     }
-    raise_open_files();
     let settings = [format!("limits.group_members={}", args.members.max(10_000) + 1)];
     let asked = TargetArgs { settings: args.settings.clone(), ..TargetArgs::default() };
-    let cluster = LocalCluster::start_with_gateways(1, 2, Config::dev().shards, &asked.arguments(&settings))?;
-    tell(&measure(args, &Target::of_all(globals, &cluster), &cluster)?, globals.output)
+    let mut storms = Storms::default();
+    for storm in 1..=args.storms {
+        eprintln!("bench: storm {storm} of {}: {} members connect to a gateway", args.storms, args.members);
+        let cluster = LocalCluster::start_with_gateways(1, 2, Config::dev().shards, &asked.arguments(&settings))?;
+        storms.measure(args, &Target::of_all(globals, &cluster), &cluster)?;
+    }
+    tell(&storms.report(args.members), globals.output)
 }
 
-fn measure(args: &Args, target: &Target, cluster: &LocalCluster) -> Result<Report, Failure> {
-    let (dies, lives) = (cluster.gateways[0], cluster.gateways[1]);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    eprintln!("bench: {} members connect to a gateway", args.members);
-    let group = runtime.block_on(Group::create(target, args.members as usize))?;
-    let mut crowd = Crowd::start(&group.plan(vec![dies.listen]), 1)?;
-    crowd.connect(args.members as usize)?;
-    crowd.tell(&Order::ComeBack { servers: vec![lives.listen], within_ms: args.within_ms })?;
+impl Storms {
+    /// One more.
+    fn measure(&mut self, args: &Args, target: &Target, cluster: &LocalCluster) -> Outcome {
+        let (core, dies, lives) = (cluster.nodes[0], cluster.gateways[0], cluster.gateways[1]);
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let group = runtime.block_on(Group::create(target, args.members as usize))?;
+        let mut crowd = Crowd::start(&group.plan(vec![dies.listen]), 1)?;
+        crowd.connect(args.members as usize)?;
+        crowd.tell(&Order::ComeBack { servers: vec![lives.listen], within_ms: args.within_ms })?;
 
-    let load = Load { batch: 1, rate: Some(args.rate), window_frames: 1024 };
-    let (owner, texts) = (std::slice::from_ref(&group.owner), Texts::open(None)?);
-    let mut senders = Senders::connect(&[lives.listen], owner, vec![group.pair()], texts, load)?;
-    eprintln!("bench: the gateway dies after {} s", args.seconds * DIES_AFTER);
-    let mut storm = None;
-    let stayed = in_turns((args.beside, args.seconds), target, &[lives.listen], |window| {
-        std::thread::scope(|scope| {
-            let writes = scope.spawn(|| senders.run(window, || (), None));
-            let made = Storm::make(cluster, &mut crowd, args.members, window);
-            writes.join().map_err(|_| anyhow::anyhow!("who writes to the group panicked"))??;
-            anyhow::Ok(storm.insert(made?).turns(window))
-        })
-    })?;
-    let storm = storm.expect("there would be no turns without it");
-    let received = crowd.finish(senders.counts().acked)?;
-    Ok(report(args, &storm, (senders.counts(), &received), stayed))
+        let load = Load { batch: 1, rate: Some(args.rate), window_frames: 1024 };
+        let (owner, texts) = (std::slice::from_ref(&group.owner), Texts::open(None)?);
+        let mut senders = Senders::connect(&[lives.listen], owner, vec![group.pair()], texts, load)?;
+        eprintln!("bench: the gateway dies after {} s", args.seconds * DIES_AFTER);
+        let before = Page::of(core.http);
+        let stayed = in_turns((args.beside, args.seconds), target, &[lives.listen], |window| {
+            std::thread::scope(|scope| {
+                let writes = scope.spawn(|| senders.run(window, || (), None));
+                let storm = Storm::make(cluster, &mut crowd, args.members, window);
+                writes.join().map_err(|_| anyhow::anyhow!("who writes to the group panicked"))??;
+                Ok(self.note(storm?, window))
+            })
+        })?;
+        self.stayed.push(stayed);
+        self.grown.add_growth(&before, &Page::of(core.http));
+
+        let received = crowd.finish(senders.counts().acked)?;
+        self.sent += senders.counts().acked;
+        self.deliveries += received.findings.received;
+        self.repeated += received.repeated;
+        self.verdict.add(Verdict::of(&received.findings, senders.counts()));
+        Ok(())
+    }
+
+    /// Takes in a storm, and says what of the measured time was calm and what was not.
+    fn note(&mut self, Storm { died_ns, back, used }: Storm, window: Window) -> Turns {
+        let storm = Window { from_ns: died_ns, to_ns: back.last_ns };
+        self.longest = self.longest.max(Duration::from_nanos(storm.to_ns.saturating_sub(died_ns)));
+        self.cpu_seconds += used.seconds();
+        self.back.add(back);
+        let calm_ns = (storm.to_ns + SETTLES_NS).min(window.to_ns);
+        let alone = vec![Window { to_ns: died_ns.min(calm_ns), ..window }, Window { from_ns: calm_ns, ..window }];
+        Turns { alone, beside: vec![storm] }
+    }
+
+    fn report(self, members: u32) -> Report {
+        let mut stayed = Beside::default();
+        self.stayed.iter().for_each(|one| stayed.add(one));
+        let (stayed, all_caught_up_s) = (stayed.report(), self.longest.as_secs_f64());
+        let attaches_per_cpu_s = self.back.members as f64 / self.cpu_seconds;
+        let gates = vec![
+            Gate::at_most("seconds until all are caught up", all_caught_up_s, GATE_SECONDS),
+            Gate::at_least("attaches/s of CPU", attaches_per_cpu_s, GATE_PER_CPU_S),
+            Gate::at_most("p99 of who stayed over before and after", stayed.ratio, GATE_BESIDE),
+        ];
+        Report {
+            members,
+            all_caught_up_s,
+            attach_ms: Latency::of(&self.back.took).percentiles(),
+            attaches_per_cpu_s,
+            sent: self.sent,
+            deliveries: self.deliveries,
+            verdict: self.verdict,
+            repeated: self.repeated,
+            stayed,
+            stayed_by_storm: self.stayed.iter().map(Beside::report).collect(),
+            syncs: disk_syncs::of_journals(&Page::default(), &self.grown),
+            gates,
+        }
+    }
 }
 
 /// From a gateway's death until the last of its clients was back.
@@ -144,39 +219,6 @@ impl Storm {
         let back = crowd.come_back(members.into())?;
         Ok(Storm { died_ns, back, used: cpu().since(&before) })
     }
-
-    /// What of the measured time was calm, and what was not.
-    fn turns(&self, window: Window) -> Turns {
-        let calm_ns = (self.back.last_ns + SETTLES_NS).min(window.to_ns);
-        Turns {
-            alone: vec![Window { to_ns: self.died_ns.min(calm_ns), ..window }, Window { from_ns: calm_ns, ..window }],
-            beside: vec![Window { from_ns: self.died_ns, to_ns: self.back.last_ns }],
-        }
-    }
-}
-
-fn report(args: &Args, storm: &Storm, (counts, received): (&Counts, &CrowdReport), stayed: BesideReport) -> Report {
-    let Storm { died_ns, back, used } = storm;
-    let all_caught_up_s = Duration::from_nanos(back.last_ns.saturating_sub(*died_ns)).as_secs_f64();
-    let found = received.findings;
-    let attaches_per_cpu_s = back.members as f64 / used.seconds();
-    let gates = vec![
-        Gate::at_most("seconds until all are caught up", all_caught_up_s, GATE_SECONDS),
-        Gate::at_least("attaches/s of CPU", attaches_per_cpu_s, GATE_PER_CPU_S),
-        Gate::at_most("p99 of who stayed over before and after", stayed.ratio, GATE_BESIDE),
-    ];
-    Report {
-        members: args.members,
-        all_caught_up_s,
-        attach_ms: Latency::of(&back.took).percentiles(),
-        attaches_per_cpu_s,
-        sent: counts.acked,
-        deliveries: found.received,
-        verdict: Verdict::of(&found, counts),
-        repeated: received.repeated,
-        stayed,
-        gates,
-    }
 }
 
 impl Told for Report {
@@ -188,11 +230,17 @@ impl Told for Report {
             self.verdict.words(),
             self.repeated
         );
+        let ratios: Vec<String> = self.stayed_by_storm.iter().map(|one| format!("{:.2}", one.ratio)).collect();
         vec![
-            ("all caught up", format!("{} members, {:.2} s after the death", self.members, self.all_caught_up_s)),
+            (
+                "all caught up",
+                format!("{} members, {:.2} s after the death at the latest", self.members, self.all_caught_up_s),
+            ),
             ("each", self.attach_ms.words()),
             ("checked", checked),
             ("who stayed", self.stayed.words()),
+            ("by storm", format!("{} x", ratios.join(", "))),
+            ("syncs", disk_syncs::words(&self.syncs)),
         ]
     }
 

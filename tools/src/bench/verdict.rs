@@ -37,6 +37,16 @@ impl Verdict {
         }
     }
 
+    /// Takes in that of another run.
+    pub fn add(&mut self, other: Verdict) {
+        self.lost += other.lost;
+        self.duplicates += other.duplicates;
+        self.order_violations += other.order_violations;
+        self.altered += other.altered;
+        self.refused += other.refused;
+        self.unanswered += other.unanswered;
+    }
+
     /// None in a run that counts. A refusal is an answer.
     pub fn faults(&self) -> u64 {
         self.lost + self.duplicates + self.order_violations + self.altered + self.unanswered

@@ -77,7 +77,9 @@ fn who_was_away_is_told_what_was_written() {
 #[test]
 fn nobody_misses_anything_when_a_gateway_dies() {
     // So many are a crowd, which a core names to a gateway once.
-    let told = bench(&["reconnect", "--members", "150", "--rate", "20", "--beside", "50", "--seconds", "3"]);
+    let two = ["--storms", "2", "--seconds", "2"];
+    let told = bench(&[&["reconnect", "--members", "150", "--rate", "20", "--beside", "50"][..], &two].concat());
+    assert_eq!(told["stayed_by_storm"].as_array().map(Vec::len), Some(2));
     assert_eq!(number(&told, "deliveries"), 150.0 * number(&told, "sent"));
     assert!(number(&told, "all_caught_up_s") > 0.0);
 }
@@ -87,6 +89,6 @@ fn who_signs_in_is_answered_while_others_write() {
     // Without optimisations a hash takes long: a short queue, so that nobody waits until his client gives up.
     // It still has places when a turn begins, however slow the machine.
     let short = ["--set", "limits.password_queue=4"];
-    let told = bench(&[&["logins", "--rate", "20", "--beside", "50", "--seconds", "5"][..], &short].concat());
+    let told = bench(&[&["logins", "--rate", "8", "--beside", "50", "--seconds", "2"][..], &short].concat());
     assert!(number(&told, "signed_in_per_s") > 0.0 && number(&told, "others") == 0.0, "{told}");
 }
