@@ -19,6 +19,7 @@ mod export;
 mod import;
 mod jsonl;
 mod log;
+mod open_files;
 mod output;
 mod profile;
 mod push;
@@ -102,7 +103,7 @@ enum Command {
 fn main() -> std::process::ExitCode {
     // Before anything that could speak TLS: ring is the one provider this program is built with.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    raise_file_limit();
+    open_files::raise_limit();
     let matches = Cli::command().get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let globals = cli.globals;
@@ -142,12 +143,4 @@ fn types_tls(matches: &clap::ArgMatches) -> bool {
     let typed = |matches: &clap::ArgMatches, id| matches.value_source(id) == Some(ValueSource::CommandLine);
     let levels = std::iter::successors(Some(matches), |matches| matches.subcommand().map(|(_, sub)| sub));
     levels.into_iter().any(|matches| typed(matches, "tls") || typed(matches, "ca"))
-}
-
-/// As many open files as the system grants: a connection is one, and the usual soft limit is 1,024.
-fn raise_file_limit() {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let now = getrlimit(Resource::Nofile);
-    // Refused: the old limit holds, and connections beyond it are refused one by one.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: now.maximum, maximum: now.maximum });
 }

@@ -10,6 +10,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::config::SourceArgs;
 use crate::exit::{Failure, Outcome};
+use crate::open_files;
 
 /// Arguments.
 #[derive(ClapArgs)]
@@ -65,6 +66,7 @@ pub fn run(mut args: Args) -> Outcome {
     if !(config.process.huge_pages && config.has_role(RoleName::Core)) {
         do_without_huge_pages();
     }
+    open_files::make_room(config.limits.connections);
     let runtime = runtime(config.process.workers)?;
     runtime.block_on(async {
         match config.has_role(RoleName::Core) {

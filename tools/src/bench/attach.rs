@@ -18,7 +18,6 @@ use super::group::Group;
 use super::latency::{Latency, Percentiles};
 use super::local::LocalCluster;
 use super::memory::{resident_bytes, slope};
-use super::poll::raise_open_files;
 use super::reader::Reader;
 use super::target::{Target, TargetArgs};
 use super::told::{Gate, Told, tell};
@@ -99,7 +98,6 @@ struct Stage<'a> {
 
 /// Runs it.
 pub fn run(args: &Args, globals: &Globals) -> Outcome {
-    raise_open_files();
     let settings = [format!("limits.group_members={}", args.users.max(10_000) + 1)];
     let asked = TargetArgs { settings: args.settings.clone(), ..TargetArgs::default() };
     let cluster = LocalCluster::start_with_gateways(1, 1, Config::dev().shards, &asked.arguments(&settings))?;

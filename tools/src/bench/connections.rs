@@ -15,7 +15,7 @@ use super::cpu::Cpu;
 use super::crowd::{Crowd, CrowdPlan};
 use super::local::LocalNode;
 use super::memory::{resident_bytes, slope};
-use super::poll::{connections_max, raise_open_files};
+use super::poll::connections_max;
 use super::target::{Target, TargetArgs};
 use super::told::{Gate, Told, tell};
 use crate::exit::{Failure, Outcome};
@@ -74,7 +74,6 @@ struct Report {
 
 /// Runs it.
 pub fn run(args: &Args, globals: &Globals) -> Outcome {
-    raise_open_files();
     let connections = args.count.unwrap_or_else(connections_max).max(args.steps as usize);
     let certificate = args.with_tls.then(certificate).transpose()?;
     let mut idle = vec![Idle::start(args, globals, connections, None)?];

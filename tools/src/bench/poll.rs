@@ -90,14 +90,6 @@ pub fn monotonic_ns() -> u64 {
     now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
 }
 
-/// Allows as many open files as the system lets this process have: a connection is one.
-pub fn raise_open_files() {
-    use rustix::process::{Resource, getrlimit, setrlimit};
-    let limit = getrlimit(Resource::Nofile);
-    // Not being allowed more is no error: opening will say so if they run out.
-    let _ = setrlimit(Resource::Nofile, rustix::process::Rlimit { current: limit.maximum, maximum: limit.maximum });
-}
-
 /// How many files this process may have open at most.
 pub fn open_files_max() -> usize {
     use rustix::process::{Resource, getrlimit};

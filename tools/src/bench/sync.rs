@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::beside::{BesideReport, on_and_off};
 use super::cpu::Cpu;
-use super::poll::{monotonic_ns, raise_open_files};
+use super::poll::monotonic_ns;
 use super::reader::Reader;
 use super::send::plan::Texts;
 use super::stamp::Stamp;
@@ -92,7 +92,6 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     if ![args.seconds, args.beside.unwrap_or(1.0)].iter().all(|figure| figure.is_finite() && *figure > 0.0) {
         return Err(Failure::Usage("--beside and --seconds must be above 0".into()));
     }
-    raise_open_files();
     let target = Target::open(&args.target, globals, 1, &[])?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     eprintln!("bench: a user with {} conversations", args.conversations);

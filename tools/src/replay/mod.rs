@@ -14,7 +14,6 @@ use logstore::id::ConversationId;
 
 use crate::admin::AdminArgs;
 use crate::bench::accounts;
-use crate::bench::poll::raise_open_files;
 use crate::exit::{Failure, Outcome};
 use crate::output::{Format, Globals};
 pub use chat::Chat;
@@ -69,7 +68,6 @@ pub fn replay(
     rate: Option<f64>,
     map: Option<&Path>,
 ) -> Result<Figures, Failure> {
-    raise_open_files();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (server, accounts) = runtime.block_on(accounts::prepare(admin, globals, &chat.users))?;
     drop(runtime);

@@ -25,7 +25,7 @@ use crate::bench::check::Checker;
 use crate::bench::half::{listen, say};
 use crate::bench::latency::Latency;
 use crate::bench::link::{Inbox, Link};
-use crate::bench::poll::{Poller, monotonic_ns, raise_open_files};
+use crate::bench::poll::{Poller, monotonic_ns};
 use crate::bench::send::plan::{Texts, Window};
 use crate::bench::stamp::Stamp;
 use crate::bench::wire::{Malformed, RecordView, decode, each_record, error_of, parse_step};
@@ -49,7 +49,6 @@ pub fn run() -> anyhow::Result<()> {
     let (plan, orders) = listen()?;
     // Members of a crowd are other machines: that they share the server's cores is to cost nobody else's messages.
     fanout::run_when_idle();
-    raise_open_files();
     Hall::new(plan)?.serve(&orders)
 }
 

@@ -6,7 +6,7 @@
 use clap::Args as ClapArgs;
 
 use super::group::Group;
-use super::poll::{connections_max, raise_open_files};
+use super::poll::connections_max;
 use super::send::sender::Load;
 use super::target::{Target, TargetArgs};
 use super::told::tell;
@@ -66,7 +66,6 @@ pub struct Args {
 /// Runs it.
 pub fn run(args: &Args, globals: &Globals) -> Outcome {
     let load = args.load()?;
-    raise_open_files();
     let target = Target::open(&args.target, globals, 1, &args.settings())?;
     // One that is named has limits of its own.
     if !target.listen.is_empty() && args.connected() as usize > connections_max() {

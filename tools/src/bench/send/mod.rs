@@ -14,7 +14,6 @@ use crate::bench::floors::{FloorFile, SyncFloor, loopback_round_trip_us};
 use crate::bench::local::{LocalCluster, LocalNode};
 use crate::bench::machine::Machine;
 use crate::bench::page::Page;
-use crate::bench::poll::raise_open_files;
 use crate::bench::target::{Target, TargetArgs};
 use crate::bench::verdict::Verdict;
 use crate::exit::{Failure, Outcome};
@@ -113,7 +112,6 @@ pub struct Args {
 /// Runs it.
 pub fn run(args: &Args, globals: &Globals) -> Outcome {
     let load = args.load()?;
-    raise_open_files();
     let target = Target::open(&args.target, globals, args.nodes, &[])?;
     let report = measure(args, load, &target)?;
     print(&report, globals.output)?;

@@ -18,7 +18,7 @@ use crate::bench::accounts::client_name;
 use crate::bench::check::{Checker, Findings};
 use crate::bench::half::{listen, say};
 use crate::bench::latency::{Latency, Percentiles};
-use crate::bench::poll::{Poller, monotonic_ns, raise_open_files};
+use crate::bench::poll::{Poller, monotonic_ns};
 use crate::bench::stamp::Stamp;
 use crate::bench::wire::{Id, Link, RecordView, decode, each_record, error_of};
 
@@ -62,7 +62,6 @@ pub enum Said {
 /// Runs the half: everything it needs comes on stdin.
 pub fn run() -> anyhow::Result<()> {
     let (plan, orders) = listen()?;
-    raise_open_files();
     let mut half = Half::connect(plan)?;
     half.attach()?;
     say(&Said::Ready)?;
