@@ -278,6 +278,14 @@ mod tests {
         state.apply(LogIndex(state.applied().0 + 1), &payload);
     }
 
+    /// Frozen generations of the table that has most.
+    fn layers(state: &ShardState) -> usize {
+        let conversations = [state.conversations.layers(), state.members.layers(), state.index.frozen_count()];
+        let messages = [state.changes.layers(), state.reactors.layers(), state.media.layers(), state.uploads.layers()];
+        let people = [state.users.layers(), state.names.layers(), state.relations.layers(), state.tokens.layers()];
+        conversations.into_iter().chain(messages).chain(people).max().unwrap_or_default()
+    }
+
     #[test]
     fn generations_of_a_few_entries_do_not_pile_up() {
         let mut state = ShardState::new(ShardId(1));
@@ -290,8 +298,7 @@ mod tests {
             assert!(state.member(group, UserId(500)).is_some());
             (0..10).for_each(|_| apply(&mut state, &Command::Probe));
             apply(&mut state, &Command::Seal);
-            let layers = [state.conversations.layers(), state.members.layers(), state.index.frozen_count()];
-            assert!(layers.iter().all(|layers| *layers <= 8), "{layers:?} layers to look through");
+            assert!(layers(&state) <= 8, "{} layers to look through", layers(&state));
         }
     }
 }
