@@ -2,8 +2,18 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// What a node has open beside its clients' connections, generously.
-const OTHERS: u64 = 1024;
+/// What a node of a few shards has open beside its clients' connections.
+const OTHERS: u64 = 300;
+
+/// How many this process may have at most.
+pub fn open_files_max() -> usize {
+    getrlimit(Resource::Nofile).maximum.map_or(usize::MAX, |most| most as usize)
+}
+
+/// How many connections a node on this machine may have at most.
+pub fn connections_max() -> usize {
+    open_files_max().saturating_sub(OTHERS as usize)
+}
 
 /// As many as the system grants: the usual soft limit is 1,024.
 pub fn raise_limit() {

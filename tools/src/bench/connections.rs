@@ -15,10 +15,10 @@ use super::cpu::Cpu;
 use super::crowd::{Crowd, CrowdPlan};
 use super::local::LocalNode;
 use super::memory::{resident_bytes, slope};
-use super::poll::connections_max;
 use super::target::{Target, TargetArgs};
 use super::told::{Gate, Told, tell};
 use crate::exit::{Failure, Outcome};
+use crate::open_files::connections_max;
 use crate::output::Globals;
 
 /// Bytes of an idle connection: plain, and over TLS.

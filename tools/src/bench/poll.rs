@@ -19,9 +19,6 @@ const EVENTS: usize = 1024;
 /// A wait this long or longer needs no fine timer: epoll counts in milliseconds.
 const COARSE: Duration = Duration::from_millis(20);
 
-/// Files of a node beside its connections.
-const NODE_FILES: usize = 300;
-
 /// Watches sockets.
 pub struct Poller {
     epoll: OwnedFd,
@@ -88,17 +85,6 @@ fn timespec(duration: Duration) -> Timespec {
 pub fn monotonic_ns() -> u64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
-}
-
-/// How many files this process may have open at most.
-pub fn open_files_max() -> usize {
-    use rustix::process::{Resource, getrlimit};
-    getrlimit(Resource::Nofile).maximum.map_or(usize::MAX, |most| most as usize)
-}
-
-/// How many connections a node on this machine may have at most.
-pub fn connections_max() -> usize {
-    open_files_max().saturating_sub(NODE_FILES)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 
 use super::half::Half;
-use super::poll::open_files_max;
+use crate::open_files::open_files_max;
 pub use hall::run as run_hall;
 pub use plan::{Arrival, CrowdPlan, CrowdReport};
 use plan::{Arriving, Order, Said};

@@ -6,11 +6,11 @@
 use clap::Args as ClapArgs;
 
 use super::group::Group;
-use super::poll::connections_max;
 use super::send::sender::Load;
 use super::target::{Target, TargetArgs};
 use super::told::tell;
 use crate::exit::{Failure, Outcome};
+use crate::open_files::connections_max;
 use crate::output::Globals;
 use report::{Measured, Report};
 use round::Round;
