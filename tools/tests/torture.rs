@@ -72,6 +72,16 @@ fn a_node_that_is_killed_and_paused_keeps_every_promise() {
 }
 
 #[test]
+fn every_shard_is_tried_after_a_fault_though_hardly_anybody_writes() {
+    let _alone = alone();
+    let run = torture(&["--faults=kill", "--users=3", "--groups=1", "--rate=1", "--duration=9s", "-o", "json"]);
+    assert_eq!(run.status.code(), Some(0), "{}", complaint(&run));
+    let figures: Value = serde_json::from_slice(&run.stdout).unwrap();
+    let of_four_shards = figures["faults"]["kill"].as_u64().unwrap() * 4;
+    assert_eq!(figures["recovery_ms"]["count"], of_four_shards, "{figures}");
+}
+
+#[test]
 fn clients_of_gateways_that_are_killed_are_told_everything_once() {
     let _alone = alone();
     let run =

@@ -120,7 +120,7 @@ impl Cluster {
             FaultKind::KillAll | FaultKind::PowerAll => self.end(),
             FaultKind::KillGateway => self.gateway(replica)?.kill(),
             FaultKind::SyncFails => self.node(replica)?.fail_to_sync()?,
-            FaultKind::Pause => self.node(replica)?.signal(Signal::STOP)?,
+            FaultKind::Pause => self.node(replica)?.pause()?,
             // What is cut changes while it lasts.
             FaultKind::Partition => {}
         }

@@ -1,7 +1,7 @@
 //! One person's client: sends, reads, joins and leaves, loses its connection, dies and begins anew, and writes everything down.
 //!
 //! What always holds: an `invoke` is noted before the message is given to the client library; no more than [`UNSETTLED_MAX`] messages wait for
-//! their ack; what a client that died had under way is never heard of again by its sender, and so is unknown.
+//! their ack, but for those of a witness; what a client that died had under way is never heard of again by its sender, and so is unknown.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -27,6 +27,7 @@ use super::act::{Act, Who, choose};
 use super::history::{Change, Op, Replica};
 use super::recorder::Recorder;
 use super::stage::{Place, change_of};
+use super::witness::{self, Witness};
 
 /// Messages without an ack; who has more waits.
 const UNSETTLED_MAX: usize = 64;
@@ -58,6 +59,8 @@ pub struct Device {
     pub listen: Vec<SocketAddr>,
     /// Where it may write.
     pub places: Vec<Place>,
+    /// If it is one.
+    pub witness: Option<Witness>,
     /// Mean time between two choices.
     pub pace: Duration,
     /// Its own.
@@ -110,13 +113,16 @@ impl Device {
             if let End::Done = self.live(&mut life, pipeline, &mut progress).await? {
                 break;
             }
+            // Nobody hears the answers to what it had under way.
+            self.witness.iter_mut().for_each(|witness| witness.faults.mark_changed());
         }
         Ok(())
     }
 
     async fn begin(&mut self, progress: &Progress) -> anyhow::Result<Life> {
         loop {
-            let at = self.chance.random_range(0..self.listen.len());
+            let anywhere = self.chance.random_range(0..self.listen.len());
+            let at = self.witness.as_ref().map_or(anywhere, |witness| witness.at);
             let options = SessionOptions {
                 device: format!("torture of {}", self.user),
                 backlog: Backlog::All,
@@ -159,6 +165,11 @@ impl Device {
                 changed = self.phase.changed() => {
                     changed?;
                     phase = self.phase.borrow_and_update().clone();
+                }
+                Some(of_shards) = witness::called(&mut self.witness), if matches!(phase, Phase::Load) => {
+                    for conversation in of_shards {
+                        self.send(life, pipeline, conversation, 1).await?;
+                    }
                 }
                 () = sleep_until(next_act), if matches!(phase, Phase::Load) => {
                     next_act = Instant::now() + self.wait();

@@ -77,6 +77,8 @@ pub enum Finding {
     Leak { conversation: ConversationId, reader: Reader, seq: SeqId },
     #[error("shard {shard}: nothing sent after the {fault} at {:.3} s was durable within {} s of its end", *at_ns as f64 / 1e9, limit_ns / 1_000_000_000)]
     Silent { shard: u16, fault: &'static str, at_ns: u64, limit_ns: u64 },
+    #[error("only {quiet} of {clients} clients had all their answers {seconds} s after the last fault")]
+    Unanswered { quiet: usize, clients: usize, seconds: u64 },
     #[error("{conversation}: at {seq} nodes {} and {} told user {user} different things", one.0, other.0)]
     ReplicasDiffer { conversation: ConversationId, user: UserId, seq: SeqId, one: Replica, other: Replica },
     #[error("{conversation}: node {} told user {user} of {messages} unread messages, and there are {counted}", replica.0)]
@@ -127,7 +129,7 @@ impl Finding {
             Finding::Stale { .. } => 7,
             Finding::WentBack { .. } => 8,
             Finding::Leak { .. } => 9,
-            Finding::Silent { .. } => 10,
+            Finding::Silent { .. } | Finding::Unanswered { .. } => 10,
             Finding::ReplicasDiffer { .. } => 11,
             Finding::Miscounted { .. } => 12,
         }

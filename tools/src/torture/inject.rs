@@ -51,8 +51,9 @@ async fn make(injection: Injection, cluster: &Arc<Mutex<Cluster>>, recorder: &Re
     recorder.disturb();
     // What is sent and acknowledged before it holds would count as a recovery.
     let mut holds = on(cluster, move |cluster| cluster.hit(replica, kind)).await?;
+    recorder.fault_holds();
     match kind {
-        FaultKind::Partition => holds = part(replica, cuts, cluster).await?,
+        FaultKind::Partition => holds = part(replica, cuts, cluster, recorder).await?,
         FaultKind::SyncLies => {}
         _ => sleep(lasts).await,
     }
@@ -66,11 +67,17 @@ async fn make(injection: Injection, cluster: &Arc<Mutex<Cluster>>, recorder: &Re
 }
 
 /// Cuts one after the other; gives the moment from which the first one holds.
-async fn part(replica: Replica, cuts: Vec<(Cut, Duration)>, cluster: &Arc<Mutex<Cluster>>) -> anyhow::Result<Instant> {
+async fn part(
+    replica: Replica,
+    cuts: Vec<(Cut, Duration)>,
+    cluster: &Arc<Mutex<Cluster>>,
+    recorder: &Recorder,
+) -> anyhow::Result<Instant> {
     let mut holds = None;
     for (cut, time) in cuts {
         on(cluster, move |cluster| cluster.cut(replica, cut)).await?;
         holds.get_or_insert_with(Instant::now);
+        recorder.fault_holds();
         sleep(time).await;
     }
     holds.context("a partition that cuts nothing")

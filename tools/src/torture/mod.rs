@@ -24,6 +24,7 @@ mod run;
 mod stage;
 mod story;
 mod tally;
+mod witness;
 
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
@@ -171,8 +172,9 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
     if let Some(path) = &args.history {
         write(path, &history)?;
     }
-    let syncs = ran?;
-    let figures = Figures::of(&args, seed, &history, check::check(&history), syncs);
+    let run::Ended { syncs, given_up } = ran?;
+    let report = given_up.map_or_else(|| check::check(&history), |why| check::given_up(&history, why));
+    let figures = Figures::of(&args, seed, &history, report, syncs);
     figures.print(globals.output)?;
     figures.verdict()
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use gateway::node::EXIT_DISK_FAILED;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use super::disk::Disk;
 use super::fault::FaultKind;
@@ -122,7 +122,7 @@ impl Node {
 
     /// Puts strace between the node and its disk; it ends with the node.
     fn strace(&self, inject: &str) -> anyhow::Result<Child> {
-        let pid = self.child.as_ref().context("the node does not run")?.pid().to_string();
+        let pid = self.pid()?.as_raw_nonzero().to_string();
         let mut command = Command::new("strace");
         command.args(["-f", "-qq", "-e", "trace=fdatasync,fsync,sync_file_range", "-e", inject, "-p", &pid]);
         command.arg("-o").arg(self.traced()).spawn().context("cannot run strace")
@@ -180,10 +180,20 @@ impl Node {
         led.map(|shard| Ok(u16::try_from(shard)?)).collect()
     }
 
-    /// Stops it, or has it go on.
+    /// Returns when all its threads have stopped: on a busy machine they go on for milliseconds, and what they answer then is no recovery.
+    pub fn pause(&self) -> anyhow::Result<()> {
+        self.signal(Signal::STOP)?;
+        waitid(WaitId::Pid(self.pid()?), WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)?;
+        Ok(())
+    }
+
+    /// Does not wait for what comes of it.
     pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
+        Ok(kill_process(self.pid()?, signal)?)
+    }
+
+    fn pid(&self) -> anyhow::Result<Pid> {
         let child = self.child.as_ref().context("the node does not run")?;
-        let pid = i32::try_from(child.pid()).ok().and_then(Pid::from_raw).context("a process id")?;
-        Ok(kill_process(pid, signal)?)
+        i32::try_from(child.pid()).ok().and_then(Pid::from_raw).context("a process id")
     }
 }

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use super::history::{EVENTS_MAX, Event, Fault, History, Op};
 
@@ -14,6 +15,7 @@ pub struct Recorder {
     history: Mutex<History>,
     is_full: AtomicBool,
     disturbances: AtomicU64,
+    faults: watch::Sender<()>,
 }
 
 impl Recorder {
@@ -24,6 +26,7 @@ impl Recorder {
             history: Mutex::new(History { shards, ..History::default() }),
             is_full: AtomicBool::new(false),
             disturbances: AtomicU64::new(0),
+            faults: watch::Sender::new(()),
         }
     }
 
@@ -46,6 +49,21 @@ impl Recorder {
         }
         let t_ns = self.now_ns();
         history.events.push(Event { t_ns, user, conversation, client_msg_id: id, seq_id, op });
+    }
+
+    /// A fault holds from now on: witnesses are called.
+    pub fn fault_holds(&self) {
+        self.faults.send_replace(());
+    }
+
+    /// For a witness.
+    pub fn faults(&self) -> watch::Receiver<()> {
+        self.faults.subscribe()
+    }
+
+    /// The shard of a conversation.
+    pub fn shard_of(&self, conversation: ConversationId) -> u16 {
+        self.history.lock().shard_of(conversation)
     }
 
     /// Notes a fault.

@@ -18,11 +18,13 @@ use super::Args;
 use super::act::MESSAGES_A_CHOICE;
 use super::cluster::{Cluster, Wanted};
 use super::device::{Device, Phase};
+use super::finding::Finding;
 use super::inject::inject;
 use super::plan::{CALM, Injection};
 use super::read_back::read_back;
 use super::recorder::Recorder;
 use super::stage::Stage;
+use super::witness::{WITNESSES, Witness};
 use crate::bench::disk_syncs::SyncsUpto;
 use crate::exit::Failure;
 use crate::output::Globals;
@@ -32,8 +34,13 @@ const SETTLE_MAX: Duration = Duration::from_secs(60);
 /// Longest time in which everybody is given what was read back. Who lacks something then is found by the checker.
 const FINISH_MAX: Duration = Duration::from_secs(20);
 
-/// How long syncs took.
-pub type Syncs = Vec<SyncsUpto>;
+/// What is known of a run beside its history.
+pub struct Ended {
+    /// How long syncs took.
+    pub syncs: Vec<SyncsUpto>,
+    /// Why nothing was read back, if so.
+    pub given_up: Option<Finding>,
+}
 
 /// Runs all of it; Ctrl-C and SIGTERM end it, and its nodes with it. However it ends, the recorder has what everybody was told until then.
 pub async fn run(
@@ -42,7 +49,7 @@ pub async fn run(
     seed: u64,
     plan: Vec<Injection>,
     recorder: &Arc<Recorder>,
-) -> Result<Syncs, Failure> {
+) -> Result<Ended, Failure> {
     // Before anything is made that would be left behind.
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     tokio::select! {
@@ -58,7 +65,7 @@ async fn torture(
     seed: u64,
     plan: Vec<Injection>,
     recorder: &Arc<Recorder>,
-) -> Result<Syncs, Failure> {
+) -> Result<Ended, Failure> {
     let wanted = Wanted {
         nodes: args.nodes,
         gateways: args.gateways,
@@ -80,7 +87,7 @@ async fn record(
     plan: Vec<Injection>,
     cluster: &Arc<Mutex<Cluster>>,
     recorder: &Arc<Recorder>,
-) -> Result<Syncs, Failure> {
+) -> Result<Ended, Failure> {
     let stage = stage(args, globals, seed, cluster, recorder).await?;
     let (phase, phases) = watch::channel(Phase::Load);
     let (settled, mut settling) = mpsc::channel(stage.people.len());
@@ -99,14 +106,17 @@ async fn record(
         cluster.syncs()
     };
     phase.send_replace(Phase::Settle);
-    settle(&mut settling, &mut devices).await?;
+    let given_up = settle(&mut settling, &mut devices).await?;
+    if given_up.is_some() {
+        return Ok(Ended { syncs, given_up });
+    }
     let heads = read_back(&stage, recorder).await?;
     phase.send_replace(Phase::Finish(Arc::new(heads)));
     finish(&mut devices).await?;
     cluster.lock().all_run()?;
     let events = recorder.events().context("there is no room for more events: a shorter run, or a lower --rate")?;
     eprintln!("torture: {events} events");
-    Ok(syncs)
+    Ok(Ended { syncs, given_up })
 }
 
 async fn stage(
@@ -138,6 +148,11 @@ fn begin(
             token: person.token.clone(),
             listen: entries.to_vec(),
             places: stage.places_of(person.user),
+            witness: (number < WITNESSES).then(|| Witness {
+                at: number % stage.listen.len(),
+                of_shards: stage.of_shards.values().copied().collect(),
+                faults: recorder.faults(),
+            }),
             pace: Duration::from_secs_f64(f64::from(args.users) * MESSAGES_A_CHOICE / f64::from(args.rate)),
             chance: SmallRng::seed_from_u64(seed.wrapping_add(number as u64 + 1)),
             recorder: recorder.clone(),
@@ -170,10 +185,11 @@ async fn load(
     Ok(())
 }
 
+/// Waits until everybody has all answers; it is a finding if they do not come.
 async fn settle(
     settling: &mut mpsc::Receiver<logstore::id::UserId>,
     devices: &mut JoinSet<anyhow::Result<()>>,
-) -> Result<(), Failure> {
+) -> Result<Option<Finding>, Failure> {
     let mut quiet = HashSet::new();
     let wanted = devices.len();
     let all = async {
@@ -186,14 +202,8 @@ async fn settle(
         Ok(())
     };
     match timeout(SETTLE_MAX, all).await {
-        Ok(settled) => settled,
-        Err(_) => {
-            let seconds = SETTLE_MAX.as_secs();
-            Err(Failure::Mismatch(format!(
-                "only {} of {wanted} clients had all their answers {seconds} s after the last fault",
-                quiet.len()
-            )))
-        }
+        Ok(settled) => settled.map(|()| None),
+        Err(_) => Ok(Some(Finding::Unanswered { quiet: quiet.len(), clients: wanted, seconds: SETTLE_MAX.as_secs() })),
     }
 }
 

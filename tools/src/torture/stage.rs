@@ -1,5 +1,6 @@
 //! Who takes part, and the conversations they have: made before the first fault.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,8 +11,10 @@ use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
+use super::cluster::SHARDS;
 use super::history::{Change, Op};
 use super::recorder::Recorder;
+use super::witness::WITNESSES;
 use crate::admin::AdminArgs;
 use crate::bench::accounts::prepare;
 use crate::exit::Failure;
@@ -19,6 +22,8 @@ use crate::output::Globals;
 
 /// Members that a group begins with, at least and at most.
 const GROUP_MEMBERS: std::ops::RangeInclusive<usize> = 3..=6;
+/// Groups of the witnesses: that one of four shards gets none of so many has a chance of 1 in 10^12.
+const WITNESSED_MAX: usize = 100;
 
 /// Somebody.
 #[derive(Clone, Debug)]
@@ -34,7 +39,7 @@ pub struct Person {
 pub struct Place {
     /// Which.
     pub conversation: ConversationId,
-    /// Who made a group: never leaves it, and sees all of it. `None`: a 1:1.
+    /// Who made a group: never leaves it, and sees all of it. `None`: its members never change.
     pub owner: Option<UserId>,
     /// Who may ever be in it.
     pub people: Vec<UserId>,
@@ -48,6 +53,8 @@ pub struct Stage {
     pub people: Vec<Person>,
     /// Groups, then 1:1s.
     pub places: Vec<Place>,
+    /// A group of the witnesses on every shard.
+    pub of_shards: BTreeMap<u16, ConversationId>,
 }
 
 impl Stage {
@@ -63,12 +70,13 @@ impl Stage {
         let (_, accounts) = prepare(&admin, &globals.with_local(listen[0]), &names).await?;
         let people: Vec<Person> =
             accounts.into_iter().map(|account| Person { user: UserId(account.user), token: account.token }).collect();
-        let mut stage = Stage { listen, people, places: Vec::new() };
+        let mut stage = Stage { listen, people, places: Vec::new(), of_shards: BTreeMap::new() };
         let mut chance = SmallRng::seed_from_u64(seed);
         for number in 0..groups as usize {
             let place = stage.make_group(number, &mut chance, recorder).await?;
             stage.places.push(place);
         }
+        stage.reach_every_shard(recorder).await?;
         for number in 0..stage.people.len() {
             let place = stage.open_direct(number).await?;
             stage.places.push(place);
@@ -93,15 +101,39 @@ impl Stage {
         let mut others: Vec<UserId> = self.people.iter().map(|p| p.user).filter(|&user| user != owner.user).collect();
         others.shuffle(chance);
         let first = &others[..(chance.random_range(GROUP_MEMBERS) - 1).min(others.len())];
+        let conversation = self.create_group(owner, first, recorder).await?;
+        let people = self.people.iter().map(|person| person.user).collect();
+        Ok(Place { conversation, owner: Some(owner.user), people })
+    }
+
+    /// Makes groups of the witnesses until every shard has one: nobody can choose where a group is.
+    async fn reach_every_shard(&mut self, recorder: &Recorder) -> Result<(), Failure> {
+        let people: Vec<UserId> = self.people[..WITNESSES].iter().map(|person| person.user).collect();
+        for _ in 0..WITNESSED_MAX {
+            let conversation = self.create_group(&self.people[0], &people[1..], recorder).await?;
+            self.places.push(Place { conversation, owner: None, people: people.clone() });
+            self.of_shards.insert(recorder.shard_of(conversation), conversation);
+            if self.of_shards.len() == usize::from(SHARDS) {
+                return Ok(());
+            }
+        }
+        Err(anyhow::anyhow!("of {WITNESSED_MAX} groups a shard has none").into())
+    }
+
+    async fn create_group(
+        &self,
+        owner: &Person,
+        others: &[UserId],
+        recorder: &Recorder,
+    ) -> Result<ConversationId, Failure> {
         let (connection, clock) = self.connect(owner).await?;
         let request = clock.id();
-        let group = connection.create_group(&format!("group {number}"), first, request).await?;
+        let group = connection.create_group(&format!("group {}", self.places.len()), others, request).await?;
         let conversation = group.conversation;
         // Only now is its name known; nobody else has heard of it before.
         recorder.note(owner.user, conversation, request, SeqId(0), Op::Invoke { pipeline: 0 });
         recorder.note(owner.user, conversation, request, group.seq_id, Op::Ack);
-        let people = self.people.iter().map(|person| person.user).collect();
-        Ok(Place { conversation, owner: Some(owner.user), people })
+        Ok(conversation)
     }
 
     async fn open_direct(&self, number: usize) -> Result<Place, Failure> {

@@ -20,7 +20,7 @@ mod tests;
 mod uniqueness;
 mod unread;
 
-use super::finding::Findings;
+use super::finding::{Finding, Findings};
 use super::history::History;
 use super::story::{self, Story};
 use super::tally::Tally;
@@ -37,8 +37,10 @@ pub struct Report {
     pub tally: Tally,
 }
 
-/// The points that a conversation's story alone decides.
-const POINTS: [fn(&Story<'_>, &mut Findings); 12] = [
+/// A point that a conversation's story alone decides.
+type Point = fn(&Story<'_>, &mut Findings);
+
+const POINTS: [Point; 12] = [
     agreement::check,
     uniqueness::check,
     durability::check,
@@ -55,11 +57,22 @@ const POINTS: [fn(&Story<'_>, &mut Findings); 12] = [
 
 /// Checks all of a history.
 pub fn check(history: &History) -> Report {
+    report(history, &POINTS)
+}
+
+/// Of a run that was given up for this reason. Nothing was read back, so only what it did is counted, and how it recovered.
+pub fn given_up(history: &History, why: Finding) -> Report {
+    let mut report = report(history, &[]);
+    report.findings.add(why);
+    report
+}
+
+fn report(history: &History, points: &[Point]) -> Report {
     let mut report = Report::default();
     let mut liveness = Liveness::of(history);
     let cast = story::cast(history);
     story::each(history, &cast, |story| {
-        POINTS.iter().for_each(|point| point(story, &mut report.findings));
+        points.iter().for_each(|point| point(story, &mut report.findings));
         liveness.take(history.shard_of(story.conversation), story);
         report.tally.take(story);
     });

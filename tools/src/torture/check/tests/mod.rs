@@ -7,7 +7,8 @@ use proptest::prelude::*;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use super::{Report, check};
+use super::{Report, check, given_up};
+use crate::torture::finding::Finding;
 use crate::torture::history::{Event, History, Op, Replica};
 use made::{GROUPS, OWNER, make};
 
@@ -80,6 +81,15 @@ proptest! {
         let invokes = history.events.iter().filter(|event| matches!(event.op, Op::Invoke { .. })).count();
         prop_assert_eq!(report.tally.sends, invokes as u64);
         prop_assert_eq!(report.tally.acked + report.tally.refused + report.tally.unknown(), report.tally.sends);
+    }
+
+    #[test]
+    fn a_run_that_was_given_up_fails_for_that_and_not_for_what_nobody_read_back(seed: u64) {
+        let mut history = make(seed);
+        let whole = check(&history);
+        history.events.retain(|event| !is_final(event));
+        let report = given_up(&history, Finding::Unanswered { quiet: 11, clients: 12, seconds: 60 });
+        prop_assert_eq!((points(&report), report.tally.acked), (vec!["liveness"], whole.tally.acked));
     }
 
     #[test]
