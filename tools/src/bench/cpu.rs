@@ -52,6 +52,31 @@ impl Cpu {
     }
 }
 
+/// Ticks of all cores since the machine started, and those of them in which its host did not let it run.
+#[derive(Clone, Copy, Debug)]
+pub struct Stolen {
+    all: u64,
+    stolen: u64,
+}
+
+impl Stolen {
+    /// As of now; nothing where the system does not tell.
+    pub fn now() -> Stolen {
+        Stolen::of(&std::fs::read_to_string("/proc/stat").unwrap_or_default())
+    }
+
+    /// Of the time between `before` and this, from 0 to 1. It comes in stalls: above 0.01 they are a latency's p99.
+    pub fn share_since(self, before: Stolen) -> f64 {
+        self.stolen.saturating_sub(before.stolen) as f64 / self.all.saturating_sub(before.all).max(1) as f64
+    }
+
+    /// Steal is the eighth number; those after it are counted in the first two already (proc_stat(5)).
+    fn of(stat: &str) -> Stolen {
+        let ticks: Vec<u64> = stat.split_whitespace().skip(1).take(8).filter_map(|ticks| ticks.parse().ok()).collect();
+        Stolen { all: ticks.iter().sum(), stolen: ticks.get(7).copied().unwrap_or(0) }
+    }
+}
+
 /// Seconds from a `stat` line: fields 14 and 15 are user and system time in ticks.
 fn ticks(stat: &str) -> f64 {
     // The second field, the name, may hold spaces; it ends with the last parenthesis.
@@ -68,6 +93,13 @@ fn family(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn what_the_host_kept_is_a_share_of_all_time_and_none_where_nobody_tells() {
+        let before = Stolen::of("cpu  10 0 10 70 0 0 0 10 99 99\ncpu0 1");
+        assert_eq!(Stolen::of("cpu  60 0 30 95 0 0 0 15 500 500\ncpu0 1").share_since(before), 0.05);
+        assert_eq!(Stolen::of("").share_since(Stolen::of("")), 0.0);
+    }
 
     #[test]
     fn a_busy_thread_is_seen_under_its_family() {

@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use clap::Args as ClapArgs;
 
+use super::cpu::Stolen;
 use super::disk_syncs::{self, SyncsUpto};
 use super::latency::{Latency, Percentiles};
 use super::poll::monotonic_ns;
@@ -51,19 +52,23 @@ pub struct Floor {
     pub ms: Percentiles,
     /// Of all three.
     pub syncs: Vec<SyncsUpto>,
+    /// The share of the machine's time that its host kept from it meanwhile.
+    pub stolen: f64,
 }
 
 /// Messages at `rate` a second for so long through three processes that write in `dir`.
 pub fn measure(dir: &Path, rate: f64, seconds: f64) -> anyhow::Result<Floor> {
     let others = [Echo::start(dir, 2, &[])?, Echo::start(dir, 3, &[])?];
     let first = Echo::start(dir, 1, &[others[0].address, others[1].address])?;
+    let before = Stolen::now();
     let ms = echo(first.address, rate, seconds)?;
+    let stolen = Stolen::now().share_since(before);
     // With the connection they end, one after the other.
     let mut times = Vec::new();
     for process in [first].into_iter().chain(others) {
         times.extend(process.syncs()?);
     }
-    Ok(Floor { ms, syncs: disk_syncs::of_times(&times) })
+    Ok(Floor { ms, syncs: disk_syncs::of_times(&times), stolen })
 }
 
 fn echo(first: SocketAddr, rate: f64, seconds: f64) -> anyhow::Result<Percentiles> {

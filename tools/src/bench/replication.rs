@@ -68,6 +68,8 @@ struct Figures {
     floor_ms: Percentiles,
     /// How long their syncs took.
     floor_syncs: Vec<SyncsUpto>,
+    /// The share of their time that the machine's host kept: a floor that stalls flatters what is held against it.
+    floor_stolen: f64,
     /// p99 of send -> receive over the floor's.
     over_floor: f64,
     idle: Idle,
@@ -101,7 +103,8 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     let node = LocalNode::start(None, None, None)?;
     let single_alone = send::on_node(&single, globals, &node)?;
     let cluster = LocalCluster::start(args.nodes, Config::dev().shards, &[])?;
-    let Floor { ms: floor_ms, syncs: floor_syncs } = quorum_floor::measure(&cluster.data_dir, args.rate, args.seconds)?;
+    let Floor { ms: floor_ms, syncs: floor_syncs, stolen: floor_stolen } =
+        quorum_floor::measure(&cluster.data_dir, args.rate, args.seconds)?;
     let single = send::on_cluster(&single, globals, &cluster)?;
     let together = send::on_cluster(&full, globals, &cluster)?;
     drop(cluster);
@@ -127,6 +130,7 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
         single_alone,
         floor_ms,
         floor_syncs,
+        floor_stolen,
         over_floor,
         idle,
         gates,
@@ -162,6 +166,7 @@ impl Told for Figures {
         rows.extend([
             ("floor", format!("of the cluster's single messages: {}", self.floor_ms.words())),
             ("its syncs", disk_syncs::words(&self.floor_syncs)),
+            ("its host", format!("kept {:.1} % of the time", self.floor_stolen * 100.0)),
             ("replicated", format!("{:.2} of the messages of one node alone", self.of_alone)),
             ("idle", format!("{:.3} of a core with {} shards", self.idle.cores, self.idle.shards)),
         ]);

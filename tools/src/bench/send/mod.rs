@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use clap::Args as ClapArgs;
 
-use crate::bench::cpu::Cpu;
+use crate::bench::cpu::{Cpu, Stolen};
 use crate::bench::disk_syncs;
 use crate::bench::floors::{FloorFile, SyncFloor, loopback_round_trip_us};
 use crate::bench::local::{LocalCluster, LocalNode};
@@ -182,6 +182,7 @@ struct Edge {
     server: Option<Cpu>,
     sender: Cpu,
     receiver: Cpu,
+    stolen: Stolen,
     page: Page,
 }
 
@@ -222,6 +223,7 @@ fn edge(target: &Target, receiver: u32) -> Edge {
         server: (!target.pids.is_empty()).then(|| Cpu::of_all(&target.pids)),
         sender: Cpu::of(std::process::id()),
         receiver: Cpu::of(receiver),
+        stolen: Stolen::now(),
         page: Page::of_all(&target.http),
     }
 }
@@ -305,6 +307,7 @@ fn cpu_report(edges: &[Edge], messages: u64) -> CpuReport {
         receiver_us_per_msg: each(after.receiver.since(&before.receiver)),
         server_threads_us_per_msg: server.map(|cpu| cpu.us_each(messages)).unwrap_or_default(),
         server_stages_us_per_msg: stages_us(before, after, messages),
+        stolen: after.stolen.share_since(before.stolen),
     }
 }
 

@@ -67,6 +67,8 @@ pub struct CpuReport {
     pub server_threads_us_per_msg: BTreeMap<String, f64>,
     /// Of the server, what these stages took, whatever threads they shared with others.
     pub server_stages_us_per_msg: BTreeMap<&'static str, f64>,
+    /// The share of the machine's time that its host kept from it meanwhile.
+    pub stolen: f64,
 }
 
 /// What the journal did.
@@ -140,7 +142,8 @@ impl Report {
             rows.push(("journal", words));
             rows.push(("syncs", disk_syncs::words(&journal.syncs)));
         }
-        rows.push(("machine", self.floors.machine.words()));
+        let stolen = self.cpu.stolen * 100.0;
+        rows.push(("machine", format!("{}; its host kept {stolen:.1} % of the time", self.floors.machine.words())));
         rows.push((
             "lone send",
             format!(
