@@ -16,7 +16,7 @@ use tonic::{Code, Request, Status, Streaming};
 
 use super::appends::Window;
 use super::beats::Beats;
-use super::gathering::Dialer;
+use super::dialer::Dialer;
 use super::proposals::Proposals;
 use super::raw::Raw;
 use super::segments::Segments;

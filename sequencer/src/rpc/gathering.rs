@@ -12,20 +12,20 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
-use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedReadHalf;
 use tokio::sync::oneshot;
-use tonic::codegen::Service;
-use tonic::codegen::http::Uri;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
 /// A few full entries: with more a system call would be no smaller a part of the cost.
 const GATHERED_BYTES_MAX: usize = 256 << 10;
 /// For last words, such as why a certificate is refused.
 const LINGER: Duration = Duration::from_secs(1);
+/// Bytes that the other machine has not taken for so long end the connection. TCP sends again after 0.2, 0.6, 1.4 and 3 s: behind a network that
+/// came and went entries would wait for the last of these, while beats on their own connection keep anybody else from leading.
+#[cfg(target_os = "linux")]
+const UNTAKEN_LIMIT: Duration = Duration::from_millis(800);
 
 /// The socket.
 pub(super) struct Gathering {
@@ -39,6 +39,8 @@ pub(super) struct Gathering {
 impl Gathering {
     pub(super) fn over(socket: TcpStream) -> io::Result<Gathering> {
         socket.set_nodelay(true)?;
+        #[cfg(target_os = "linux")]
+        socket2::SockRef::from(&socket).set_tcp_user_timeout(Some(UNTAKEN_LIMIT))?;
         let info = socket.connect_info();
         let ((read, leaving), (write, written)) = (socket.into_split(), tokio::io::duplex(GATHERED_BYTES_MAX));
         let (there, gone) = oneshot::channel();
@@ -108,23 +110,6 @@ impl Connected for Gathering {
     }
 }
 
-/// Makes such sockets to an address, `host:port`.
-pub(super) struct Dialer(pub(super) String);
-
-impl Service<Uri> for Dialer {
-    type Response = TokioIo<Gathering>;
-    type Error = io::Error;
-    type Future = BoxFuture<'static, io::Result<Self::Response>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, _: Uri) -> Self::Future {
-        TcpStream::connect(self.0.clone()).map(|socket| Gathering::over(socket?).map(TokioIo::new)).boxed()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use tokio::net::TcpListener;
@@ -158,6 +143,14 @@ mod tests {
         let bytes = &sent;
         let (written, read) = tokio::join!(async move { near.write_all(bytes).await }, far.read_to_end(&mut arrived));
         assert!(written.is_ok() && read.is_ok() && arrived == sent);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn who_writes_to_a_machine_that_takes_nothing_gives_the_connection_up() {
+        let (mut near, _far) = pair().await;
+        let writing = async { while near.write_all(&[0; 1 << 16]).await.is_ok() {} };
+        tokio::time::timeout(Duration::from_secs(60), writing).await.expect("it would wait for ever");
     }
 
     #[tokio::test]

@@ -9,12 +9,13 @@
 //! ```
 //!
 //! What always holds: a beat or a vote never waits behind entries; every message and every number of them has a limit; every call has
-//! a deadline, and a connection whose other end says nothing is closed; whoever is not a node of this cluster is refused before a
+//! a deadline, and a connection whose other end says nothing, or takes nothing, is closed; whoever is not a node of this cluster is refused before a
 //! byte of what it sends is looked at; with certificates both ends know which node the other one is ([`tls`]).
 
 mod appends;
 mod beats;
 mod client;
+mod dialer;
 mod gathering;
 mod identity;
 mod knock;
