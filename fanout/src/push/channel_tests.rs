@@ -34,7 +34,7 @@ fn lines(texts: &[&str]) -> Vec<String> {
     texts.iter().map(|text| text.to_string()).collect()
 }
 
-/// Those of docs/operations.md.
+/// Those of docs/operations/push.md.
 fn documented() -> BTreeMap<String, ProviderOptions> {
     #[derive(Deserialize)]
     struct Page {
@@ -44,7 +44,7 @@ fn documented() -> BTreeMap<String, ProviderOptions> {
     struct Push {
         providers: BTreeMap<String, ProviderOptions>,
     }
-    let page = include_str!("../../../docs/operations.md");
+    let page = include_str!("../../../docs/operations/push.md");
     let blocks = page.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next());
     let blocks = blocks.filter(|block| block.contains("[push.providers."));
     toml::from_str::<Page>(&blocks.collect::<String>()).unwrap().push.providers

@@ -26,7 +26,7 @@ enum Command {
     #[command(after_help = "Examples:\n  skein cluster init --nodes 3 --config skein.toml\n  \
         skein server --config skein.toml                          this node\n  \
         skein server --config skein.toml --join 10.0.0.1:7402     on each other machine\n\n\
-        The nodes begin when all are there. docs/operations.md has the whole tour, certificates included.")]
+        The nodes begin when all are there. docs/operations/cluster.md has the whole tour, certificates included.")]
     Init(found::Args),
     /// Say who leads what, how far each replica is, and what is wrong
     #[command(after_help = "Examples:\n  skein cluster status --data-dir ./skein-data\n  \
