@@ -14,6 +14,7 @@ use fanout::issuers::keep_keys;
 use fanout::push::{self, PushOptions};
 use fanout::service::Services;
 use fanout::tail::Tails;
+use futures::future::BoxFuture;
 use logstore::id::NodeId;
 use logstore::io::Written;
 use logstore::{Executor, Journal, JournalOptions};
@@ -143,6 +144,17 @@ struct Front {
 impl Node {
     /// Starts everything; returns when the node accepts clients.
     pub async fn start(config: Config) -> Result<Node, StartError> {
+        Node::start_boxed(config).await
+    }
+
+    /// The future is boxed because the body of an `async fn` is compiled in every crate that awaits it, together with
+    /// every task it spawns. Here that would be the whole server.
+    #[inline(never)]
+    fn start_boxed(config: Config) -> BoxFuture<'static, Result<Node, StartError>> {
+        Box::pin(Node::open(config))
+    }
+
+    async fn open(config: Config) -> Result<Node, StartError> {
         check(&config)?;
         let now = humantime::format_rfc3339_seconds(std::time::SystemTime::now()).to_string();
         let lock = DataDir::lock(&config.data_dir, &owner_of_this_process(config.listen, &now))?;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use sequencer::SystemClock;
 use tokio::task::JoinHandle;
 
@@ -32,6 +33,16 @@ pub struct GatewayNode {
 impl GatewayNode {
     /// Starts it; returns when it accepts clients, which is when a core has answered.
     pub async fn start(config: Config) -> Result<GatewayNode, StartError> {
+        GatewayNode::start_boxed(config).await
+    }
+
+    /// Boxed for the same reason as [`super::Node::start_boxed`].
+    #[inline(never)]
+    fn start_boxed(config: Config) -> BoxFuture<'static, Result<GatewayNode, StartError>> {
+        Box::pin(GatewayNode::open(config))
+    }
+
+    async fn open(config: Config) -> Result<GatewayNode, StartError> {
         check(&config)?;
         let tls =
             if config.has_tls() { Some(crate::tls::server_config(&config.tls.cert, &config.tls.key)?) } else { None };

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use logstore::{Journal, JournalDamage};
 use sequencer::Sequencer;
 
@@ -15,6 +16,16 @@ impl Node {
     /// Serves what is sound of a damaged data directory, for reading alone. Nothing in it is written, removed or renamed; what
     /// is damaged is logged, and said by `/readyz` and `/status`.
     pub async fn start_around_damage(config: Config) -> Result<Node, StartError> {
+        Node::start_around_damage_boxed(config).await
+    }
+
+    /// Boxed for the same reason as [`Node::start_boxed`].
+    #[inline(never)]
+    fn start_around_damage_boxed(config: Config) -> BoxFuture<'static, Result<Node, StartError>> {
+        Box::pin(Node::open_around_damage(config))
+    }
+
+    async fn open_around_damage(config: Config) -> Result<Node, StartError> {
         check(&config)?;
         let lock = HeldDataDir::hold(&config.data_dir)?;
         let identity = lock.identity().clone();

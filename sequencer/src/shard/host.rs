@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use logstore::id::{Bucket, ConversationId, HistoryId, MediaId, ShardId};
 use logstore::{Journal, JournalDamage};
 use parking_lot::Mutex;
@@ -78,6 +78,28 @@ impl Sequencer {
     /// Opens the shards of a node of a cluster, on each node of which every shard has a replica. Returns when a majority of them is there
     /// and this one has all that they committed before. `listener` is where the others reach this one.
     pub async fn open_among(
+        options: SequencerOptions,
+        peering: Peering,
+        listener: TcpListener,
+        journal: Journal,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Arc<Sequencer>> {
+        Sequencer::open_among_boxed(options, peering, listener, journal, clock).await
+    }
+
+    /// Boxed for the same reason as [`Opening::open`].
+    #[inline(never)]
+    fn open_among_boxed(
+        options: SequencerOptions,
+        peering: Peering,
+        listener: TcpListener,
+        journal: Journal,
+        clock: Arc<dyn Clock>,
+    ) -> BoxFuture<'static, Result<Arc<Sequencer>>> {
+        Box::pin(Sequencer::connect_and_open(options, peering, listener, journal, clock))
+    }
+
+    async fn connect_and_open(
         options: SequencerOptions,
         peering: Peering,
         listener: TcpListener,

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use logstore::Journal;
 use logstore::id::{HistoryId, NodeId, ShardId};
 use logstore::segment::BlockCache;
@@ -93,8 +94,16 @@ impl Opening {
         Ok(Opening { options, restored_from, others, journal, cache, clock, asking, ticker })
     }
 
-    /// Opens them all.
-    pub(super) async fn open(self) -> Result<Sequencer> {
+    /// Opens all shards.
+    ///
+    /// The future is boxed because the body of an `async fn` is compiled in every crate that awaits it, together with
+    /// every task it spawns. Here that would be all of Raft.
+    #[inline(never)]
+    pub(super) fn open(self) -> BoxFuture<'static, Result<Sequencer>> {
+        Box::pin(self.open_shards())
+    }
+
+    async fn open_shards(self) -> Result<Sequencer> {
         let mut started = self.start_all().await?;
         started.sort_by_key(|started| started.core.shard());
         let plan = self.plan(&started);
