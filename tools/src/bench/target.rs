@@ -4,9 +4,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args as ClapArgs;
-use gateway::config::Config;
+use gateway::config::{Sources, load};
 
 use super::accounts::refuse_tls;
+use super::child::get;
 use super::local::{LocalCluster, LocalNode};
 use crate::admin::AdminArgs;
 use crate::exit::Failure;
@@ -56,6 +57,9 @@ impl Target {
         let (globals, admin) = (globals.clone(), args.admin.clone());
         if globals.server.is_some() || admin.is_given() {
             refuse_tls(&globals)?;
+            if nodes > 1 || !args.settings.is_empty() {
+                eprintln!("bench: --nodes and --set have no effect on a server that is already running");
+            }
             let pids = admin.data_dir.as_deref().and_then(owner_of).into_iter().collect();
             let dir = admin.data_dir.clone().unwrap_or_else(std::env::temp_dir);
             let http = args.http.into_iter().collect();
@@ -63,7 +67,7 @@ impl Target {
         }
         let settings = args.arguments(settings);
         if nodes > 1 {
-            let cluster = LocalCluster::start(nodes, Config::dev().shards, &settings)?;
+            let cluster = LocalCluster::start(nodes, args.shards()?, &settings)?;
             let target = Target::of_all(&globals, &cluster);
             return Ok(Target { _own: Some(Own::Cluster(cluster)), ..target });
         }
@@ -99,6 +103,12 @@ impl Target {
         }
     }
 
+    /// The number of shards that the server reports, if its HTTP address is known.
+    pub fn shards(&self) -> Option<usize> {
+        let status: serde_json::Value = serde_json::from_str(&get(*self.http.first()?, "/status").ok()?.body).ok()?;
+        Some(status["shards"].as_array()?.len())
+    }
+
     /// Where clients connect.
     pub fn servers(&self, named: &str) -> Result<Vec<SocketAddr>, Failure> {
         if self.listen.is_empty() { Ok(vec![resolve(named)?]) } else { Ok(self.listen.clone()) }
@@ -109,6 +119,15 @@ impl TargetArgs {
     /// Arguments of the nodes that are started: what was asked for comes last, and holds.
     pub fn arguments(&self, settings: &[String]) -> Vec<String> {
         settings.iter().chain(&self.settings).flat_map(|one| ["--set".to_owned(), one.clone()]).collect()
+    }
+
+    /// The number of shards to create a cluster with. Its nodes take that number from `cluster.toml`, so passing
+    /// `--set shards=N` on to them is not enough.
+    fn shards(&self) -> Result<u16, Failure> {
+        let settings = self.settings.iter().filter_map(|setting| setting.split_once('='));
+        let shards = settings.filter(|(key, _)| key.trim() == "shards");
+        let flags = shards.map(|(_, value)| ("shards".to_owned(), value.trim().to_owned())).collect();
+        Ok(load(&Sources { dev: true, flags, ..Sources::default() })?.shards)
     }
 }
 

@@ -92,3 +92,10 @@ fn who_signs_in_is_answered_while_others_write() {
     let told = bench(&[&["logins", "--rate", "8", "--beside", "50", "--seconds", "2"][..], &short].concat());
     assert!(number(&told, "signed_in_per_s") > 0.0 && number(&told, "others") == 0.0, "{told}");
 }
+
+#[test]
+fn a_cluster_under_load_has_the_number_of_shards_that_was_set() {
+    let load = ["--connections", "6", "--conversations", "6", "--rate", "200", "--seconds", "0.5", "--warmup", "0"];
+    let report = bench(&[&["send", "--nodes", "3", "--set", "shards=6"][..], &load].concat());
+    assert_eq!((number(&report, "nodes"), number(&report, "shards")), (3.0, 6.0));
+}

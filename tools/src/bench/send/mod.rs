@@ -215,7 +215,8 @@ fn measure(args: &Args, load: Load, target: &Target) -> Result<Report, Failure> 
         None => None,
     };
     let floors = floors(machine, page_sync, block_sync, loopback_us, lone_send_us, journal.as_ref());
-    Ok(report(args, servers.len(), load, window, senders, &received, &edges, journal, floors))
+    let report = report(args, servers.len(), load, window, senders, &received, &edges, journal, floors);
+    Ok(Report { shards: target.shards(), ..report })
 }
 
 fn edge(target: &Target, receiver: u32) -> Edge {
@@ -277,6 +278,7 @@ fn report(
     let (counts, findings) = (senders.counts(), received.findings);
     Report {
         nodes,
+        shards: None,
         connections: args.connections,
         batch: load.batch,
         rate: load.rate,

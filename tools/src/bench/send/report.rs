@@ -15,6 +15,9 @@ use crate::bench::verdict::Verdict;
 pub struct Report {
     /// Nodes of the cluster under load, as far as they were started for it.
     pub nodes: usize,
+    /// Shards of the server under load, if its HTTP address is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shards: Option<usize>,
     /// Connections, half of them sending.
     pub connections: usize,
     /// Messages in a frame.
