@@ -11,6 +11,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::child::{ChildNode, Setting, free_port};
 use super::nodes::{self, Wanted};
+use super::ports::Ports;
 
 /// What the shell calls a program that Ctrl-C ended.
 const EXIT_INTERRUPTED: i32 = 130;
@@ -137,9 +138,9 @@ impl LocalCluster {
         let data_dir = temporary.path().to_owned();
         let mut children = match nodes {
             1 => vec![nodes::prepare_alone(&data_dir, shards)?],
-            _ => nodes::prepare(&data_dir, Wanted { shards, ..Wanted::dev(nodes, false) })?,
+            _ => nodes::prepare(&data_dir, Wanted { shards, ..Wanted::dev(nodes) })?,
         };
-        let placed = nodes::place_gateways(&data_dir, &mut children, gateways, false)?;
+        let placed = nodes::place_gateways(&data_dir, &mut children, gateways, Ports::Any)?;
         let mut nodes = nodes::start_all(&children, &[], arguments)?;
         let mut addresses: Vec<LocalAddress> = nodes.iter().map(LocalAddress::of).collect();
         for gateway in placed {

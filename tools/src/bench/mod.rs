@@ -33,6 +33,7 @@ mod memory;
 pub mod nodes;
 pub mod page;
 pub mod poll;
+pub mod ports;
 mod quorum_floor;
 mod reader;
 mod reconnect;

@@ -17,12 +17,8 @@ use gateway::config::{Config, admin_key_path, token_key_path};
 use logstore::id::NodeId;
 
 use super::child::{ChildNode, Setting, free_port};
+use super::ports::{Listener, Ports};
 
-/// Ports of the first node: clients, http, nodes, gateways; those of each other are ten higher than of the one before.
-const PORTS: [u16; 4] = [7400, 7401, 7402, 7403];
-/// The client port of the first gateway of its own; http is the next one.
-const GATEWAY_PORT: u16 = 7500;
-const PORTS_APART: u16 = 10;
 /// Nobody renews the certificates of a cluster to try things on.
 const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
@@ -49,16 +45,16 @@ pub struct Wanted {
     pub nodes: u16,
     /// How many shards, if it is new.
     pub shards: u16,
-    /// Whether it listens on the usual ports, where those are free.
-    pub usual_ports: bool,
+    /// The ports it listens on.
+    pub ports: Ports,
     /// Where each node listens for the others, by its place; `None`: on loopback.
     pub peers: Option<fn(u16) -> SocketAddr>,
 }
 
 impl Wanted {
-    /// With the shards of a dev node.
-    pub fn dev(nodes: u16, usual_ports: bool) -> Wanted {
-        Wanted { nodes, shards: Config::dev().shards, usual_ports, peers: None }
+    /// A cluster with the shards of a dev node, on any free ports.
+    pub fn dev(nodes: u16) -> Wanted {
+        Wanted { nodes, shards: Config::dev().shards, ports: Ports::Any, peers: None }
     }
 }
 
@@ -72,7 +68,7 @@ pub fn prepare(dir: &Path, wanted: Wanted) -> anyhow::Result<Vec<ClusterChild>> 
 
 /// The same of nodes that do not find each other where they listen.
 pub fn prepare_with(dir: &Path, wanted: Wanted, finds: &Finds<'_>) -> anyhow::Result<Vec<ClusterChild>> {
-    let Wanted { nodes: count, shards, usual_ports: usual, peers } = wanted;
+    let Wanted { nodes: count, shards, ports, peers } = wanted;
     std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     gateway::node::create_dev_keys(dir)?;
     let dir_of = |number: u64| dir.join(format!("node-{number}"));
@@ -81,7 +77,7 @@ pub fn prepare_with(dir: &Path, wanted: Wanted, finds: &Finds<'_>) -> anyhow::Re
         Some(plan) if plan.nodes.len() == usize::from(count) => plan,
         Some(plan) => bail!("{} is of a cluster of {} nodes, not of {count}", dir.display(), plan.nodes.len()),
         None => {
-            let address = |at| peers.map_or_else(|| free_port(port(usual, 2, at)), |peers| Ok(peers(at)));
+            let address = |at| peers.map_or_else(|| ports.of_node(at, Listener::Peers), |peers| Ok(peers(at)));
             let addresses = (0..count).map(|at| Ok(address(at)?.to_string())).collect::<anyhow::Result<Vec<_>>>()?;
             ClusterFile::plan(shards, &addresses)
         }
@@ -95,7 +91,7 @@ pub fn prepare_with(dir: &Path, wanted: Wanted, finds: &Finds<'_>) -> anyhow::Re
             bail!("{} is of another cluster than the nodes beside it", data_dir.display());
         }
         seen_by(&plan, one.node, finds)?.found(&data_dir, one.node, true, &now)?;
-        let (listen, http) = (free_port(port(usual, 0, at))?, free_port(port(usual, 1, at))?);
+        let (listen, http) = (ports.of_node(at, Listener::Clients)?, ports.of_node(at, Listener::Http)?);
         let peers = one.address.parse().with_context(|| format!("address {}", one.address))?;
         let mut child = ClusterChild { node: one.node, data_dir, listen, http, peers, arguments: keys(dir) };
         child.set([("cluster.listen", one.address.clone())]);
@@ -157,10 +153,6 @@ fn seen_by(plan: &ClusterFile, node: NodeId, finds: &Finds<'_>) -> anyhow::Resul
     Ok(seen)
 }
 
-fn port(usual: bool, which: usize, at: u16) -> Option<u16> {
-    usual.then(|| PORTS[which] + PORTS_APART * at)
-}
-
 /// Gateways of their own, beside the nodes of a cluster.
 pub struct GatewayChild {
     /// Where clients connect.
@@ -173,14 +165,14 @@ pub struct GatewayChild {
     arguments: Vec<String>,
 }
 
-/// Has every node take gateways, and places so many of them; with none, nodes take none. `usual`: on the usual ports, where those are free.
+/// Has every node take gateways, and places so many of them; with none, nodes take none.
 pub fn place_gateways(
     dir: &Path,
     nodes: &mut [ClusterChild],
     count: u16,
-    usual: bool,
+    ports: Ports,
 ) -> anyhow::Result<Vec<GatewayChild>> {
-    place_gateways_with(dir, nodes, count, usual, &|at| Ok(free_port(port(usual, 3, at))?))
+    place_gateways_with(dir, nodes, count, ports, &|at| ports.of_node(at, Listener::Gateways))
 }
 
 /// The same of nodes that say by their place where they take gateways.
@@ -188,7 +180,7 @@ pub fn place_gateways_with(
     dir: &Path,
     nodes: &mut [ClusterChild],
     count: u16,
-    usual: bool,
+    ports: Ports,
     takes: &dyn Fn(u16) -> anyhow::Result<SocketAddr>,
 ) -> anyhow::Result<Vec<GatewayChild>> {
     if count == 0 {
@@ -201,8 +193,7 @@ pub fn place_gateways_with(
         cores.push(core.to_string());
     }
     let place = |at: u16| {
-        let wanted = |which| usual.then_some(GATEWAY_PORT + PORTS_APART * at + which);
-        let (listen, http) = (free_port(wanted(0))?, free_port(wanted(1))?);
+        let (listen, http) = (ports.of_gateway(at, Listener::Clients)?, ports.of_gateway(at, Listener::Http)?);
         Ok(GatewayChild {
             listen,
             http,

@@ -1,11 +1,19 @@
-//! `skein dev`: what developers start by hand.
+//! `skein dev`: a cluster on this machine, and commands that act on its processes while it runs.
+//!
+//! `cluster` starts a [`supervisor`], which owns every process. The other commands reach it through [`control`].
 
 mod cluster;
+mod control;
+mod supervisor;
+mod table;
+
+use std::path::PathBuf;
 
 use clap::{Args as ClapArgs, Subcommand};
 
 use crate::exit::Outcome;
 use crate::output::Globals;
+use control::Request;
 
 /// Arguments.
 #[derive(ClapArgs)]
@@ -18,11 +26,44 @@ pub struct Args {
 enum Command {
     /// Run the nodes of a cluster on this machine, each a process of its own
     Cluster(cluster::Args),
+    /// List the processes of a running dev cluster
+    #[command(after_help = "Examples:\n  skein dev list --data-dir ./cluster")]
+    List(ClusterArgs),
+    /// Stop one process of a running dev cluster gracefully, and wait until it has exited
+    #[command(after_help = "Examples:\n  skein dev stop node-2 --data-dir ./cluster")]
+    Stop(ProcessArgs),
+    /// Kill one process of a running dev cluster with SIGKILL
+    #[command(after_help = "Examples:\n  skein dev kill gateway-1 --data-dir ./cluster")]
+    Kill(ProcessArgs),
+    /// Start a stopped or killed process again on the same ports, and wait until it is ready if a majority of nodes runs
+    #[command(after_help = "Examples:\n  skein dev start node-2 --data-dir ./cluster")]
+    Start(ProcessArgs),
 }
 
-/// Runs it.
+#[derive(ClapArgs)]
+struct ClusterArgs {
+    /// The directory that was given to `skein dev cluster`
+    #[arg(long, value_name = "D")]
+    data_dir: PathBuf,
+}
+
+#[derive(ClapArgs)]
+struct ProcessArgs {
+    /// node-N or gateway-N; a number alone names a node
+    #[arg(value_name = "PROCESS")]
+    process: String,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// Runs the command.
 pub fn run(args: Args, globals: &Globals) -> Outcome {
-    match args.command {
-        Command::Cluster(args) => cluster::run(&args, globals),
-    }
+    let (cluster, request) = match args.command {
+        Command::Cluster(args) => return cluster::run(&args, globals),
+        Command::List(cluster) => (cluster, Request::List),
+        Command::Stop(args) => (args.cluster, Request::Stop(args.process)),
+        Command::Kill(args) => (args.cluster, Request::Kill(args.process)),
+        Command::Start(args) => (args.cluster, Request::Start(args.process)),
+    };
+    Ok(table::print(&control::ask(&cluster.data_dir, request)?, globals.output)?)
 }

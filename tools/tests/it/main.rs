@@ -11,6 +11,7 @@ mod bench;
 mod bots;
 mod by_hand;
 mod call;
+mod dev_cluster;
 mod export;
 mod external;
 mod first_format;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::namespace::Namespace;
 use crate::bench::nodes::{ClusterChild, GatewayChild, place_gateways, prepare_alone};
+use crate::bench::ports::Ports;
 
 /// Of one process.
 pub struct Home {
@@ -42,7 +43,7 @@ impl Settled {
     /// A node without others, and gateways before it, all with this process.
     pub fn alone(dir: &Path, shards: u16, gateways: u16) -> anyhow::Result<Settled> {
         let mut nodes = vec![prepare_alone(dir, shards)?];
-        let gateways = place_gateways(dir, &mut nodes, gateways, false)?;
+        let gateways = place_gateways(dir, &mut nodes, gateways, Ports::Any)?;
         Settled::each(nodes, gateways, &|_, listen| Ok(Home::here(listen)))
     }
 

@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use crate::bench::nodes::{Wanted, place_gateways, place_gateways_with, prepare, prepare_with, secure};
+use crate::bench::ports::Ports;
 pub use home::{Home, Settled};
 use namespaces::Namespaces;
 use wires::Wires;
@@ -60,19 +61,19 @@ impl Network {
 
     /// Lays out so many nodes and gateways in a directory, so that they find each other here.
     pub fn settle(&self, dir: &Path, nodes: u16, gateways: u16) -> anyhow::Result<Settled> {
-        let wanted = Wanted::dev(nodes, false);
+        let wanted = Wanted::dev(nodes);
         match self {
             Network::Namespaces(namespaces) => {
                 let mut nodes = prepare(dir, Wanted { peers: Some(namespaces::address), ..wanted })?;
                 let takes = |at| Ok(namespaces::gateways_address(at));
-                let mut gateways = place_gateways_with(dir, &mut nodes, gateways, false, &takes)?;
+                let mut gateways = place_gateways_with(dir, &mut nodes, gateways, Ports::Any, &takes)?;
                 secure(dir, &mut nodes, &mut gateways)?;
                 Settled::each(nodes, gateways, &|number, listen| namespaces.home(number, listen))
             }
             Network::Proxy(wires) => {
                 let lay = |from, to, listens| Ok(wires.lay((u16::try_from(from)?, u16::try_from(to)?), listens)?);
                 let mut nodes = prepare_with(dir, wanted, &lay)?;
-                let gateways = place_gateways(dir, &mut nodes, gateways, false)?;
+                let gateways = place_gateways(dir, &mut nodes, gateways, Ports::Any)?;
                 Settled::each(nodes, gateways, &|_, listen| Ok(Home::here(listen)))
             }
         }

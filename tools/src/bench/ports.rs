@@ -1,0 +1,67 @@
+//! Assigns loopback ports to the processes of a local cluster.
+//!
+//! ```text
+//! base + 10 * n + 0..=3          node n + 1: clients, HTTP, other nodes, gateways
+//! base + 100 + 10 * n + 0..=1    gateway n + 1: clients, HTTP
+//! ```
+
+use std::net::SocketAddr;
+
+use anyhow::ensure;
+
+use super::child::free_port;
+
+const BASE_PORT_DEFAULT: u16 = 7400;
+const PROCESS_STRIDE: u16 = 10;
+const GATEWAYS_OFFSET: u16 = 100;
+/// Leaves room for nine nodes and nine gateways.
+pub const BASE_PORT_MAX: u16 = u16::MAX - 2 * GATEWAYS_OFFSET;
+
+/// How the ports of a cluster are chosen.
+#[derive(Clone, Copy, Debug)]
+pub enum Ports {
+    /// Any free ports.
+    Any,
+    /// Counted from 7400. A port that is in use is replaced by a free one.
+    Default,
+    /// Counted from this port. A port that is in use is an error.
+    From(u16),
+}
+
+/// One of the listeners of a process, in the order of their ports.
+#[derive(Clone, Copy, Debug)]
+pub enum Listener {
+    /// For clients.
+    Clients,
+    /// For health checks, metrics and the JSON API.
+    Http,
+    /// For other nodes.
+    Peers,
+    /// For separate gateways.
+    Gateways,
+}
+
+impl Ports {
+    /// Reserves a port for the node at `index`, counted from 0.
+    pub fn of_node(self, index: u16, listener: Listener) -> anyhow::Result<SocketAddr> {
+        self.reserve(PROCESS_STRIDE * index + listener as u16)
+    }
+
+    /// Reserves a port for the gateway at `index`, counted from 0.
+    pub fn of_gateway(self, index: u16, listener: Listener) -> anyhow::Result<SocketAddr> {
+        self.reserve(GATEWAYS_OFFSET + PROCESS_STRIDE * index + listener as u16)
+    }
+
+    fn reserve(self, offset: u16) -> anyhow::Result<SocketAddr> {
+        match self {
+            Ports::Any => Ok(free_port(None)?),
+            Ports::Default => Ok(free_port(Some(BASE_PORT_DEFAULT + offset))?),
+            Ports::From(base) => {
+                let port = base + offset;
+                let address = free_port(Some(port))?;
+                ensure!(address.port() == port, "port {port} is in use or not permitted; choose another --base-port");
+                Ok(address)
+            }
+        }
+    }
+}
