@@ -42,6 +42,12 @@ pub trait MediaStore: Send + Sync + 'static {
     /// The node that will have what is announced here; 0: all nodes reach it.
     fn place(&self) -> NodeId;
 
+    /// Whether this store is responsible for media that the log places at `place`. A single node that was restored from a cluster's
+    /// backup also is for the media of the cluster's other nodes.
+    fn holds(&self, place: NodeId) -> bool {
+        place == self.place()
+    }
+
     /// The request by which the bytes come, to [`MediaStore::place`].
     fn upload(&self, media: MediaId, about: &MediaAbout, expires: TimeMs) -> Result<SignedRequest, Fault>;
 

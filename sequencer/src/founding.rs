@@ -150,6 +150,18 @@ pub fn plant(disk: &Arc<dyn Disk>, options: JournalOptions, node: NodeId, shards
     Ok(())
 }
 
+/// Returns the manifest with `node` as the shard's only voter.
+///
+/// Only for a restore, which begins a new history. A starting node must never do this to its own shards: a node that has merely lost
+/// its list of peers would become a second majority.
+pub fn with_only_voter(manifest: &Manifest, node: NodeId) -> Result<Manifest> {
+    let stored = manifest.checkpoint().and_then(|checkpoint| Checkpoint::decode(&checkpoint.state));
+    let missing = || Error::Raft { shard: manifest.shard(), what: "its manifest has no valid checkpoint".to_string() };
+    let Checkpoint { sealed, membership } = stored.ok_or_else(missing)?;
+    let membership = Membership::new(Some(membership.log_id().unwrap_or(sealed)), only_voter(node));
+    Ok(manifest.with_checkpoint_state(Bytes::from(Checkpoint { sealed, membership }.encode()))?)
+}
+
 fn durable(start: impl FnOnce(Completion)) -> Result<()> {
     let (done, wait) = mpsc::channel();
     start(Box::new(move |result| drop(done.send(result))));
@@ -267,8 +279,11 @@ fn own_rows(new: &NewShards) -> Vec<OwnRow> {
 
 /// This node alone votes.
 fn checkpoint(node: NodeId) -> Checkpoint {
-    let members = RaftMembership::new(vec![BTreeSet::from([node.0])], BTreeMap::from([(node.0, BasicNode::default())]));
-    let members = members.expect("one voter, and it is a node");
     let at = raft_log_id_of(LogId { index: OLDER_INDEX, ..LAST });
-    Checkpoint { sealed: raft_log_id_of(LAST), membership: Membership::new(Some(at), members) }
+    Checkpoint { sealed: raft_log_id_of(LAST), membership: Membership::new(Some(at), only_voter(node)) }
+}
+
+fn only_voter(node: NodeId) -> RaftMembership {
+    let members = RaftMembership::new(vec![BTreeSet::from([node.0])], BTreeMap::from([(node.0, BasicNode::default())]));
+    members.expect("one voter, and it is a node")
 }

@@ -45,7 +45,7 @@ pub(crate) fn open(
     key: UrlKey,
     http: SocketAddr,
     clock: Arc<dyn Clock>,
-    addresses: Addresses,
+    addresses: Option<Addresses>,
 ) -> std::io::Result<Option<Keeping>> {
     match config.media.store {
         MediaStoreName::Off => Ok(None),

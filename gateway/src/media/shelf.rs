@@ -38,17 +38,29 @@ pub(crate) struct Shelf {
     node: NodeId,
     /// How clients reach this node.
     here: Address,
-    others: Addresses,
+    /// `None`: the node is not part of a cluster.
+    others: Option<Addresses>,
 }
 
 impl Shelf {
     /// The shelf of a node.
-    pub(crate) fn new(directory: Directory, node: NodeId, key: UrlKey, here: Address, others: Addresses) -> Shelf {
+    pub(crate) fn new(
+        directory: Directory,
+        node: NodeId,
+        key: UrlKey,
+        here: Address,
+        others: Option<Addresses>,
+    ) -> Shelf {
         Shelf { directory: Arc::new(directory), key, node, here, others }
     }
 
     fn base_of(&self, node: NodeId) -> Result<String, Fault> {
-        match if node == self.node { self.here.clone() } else { (self.others)(node) } {
+        let address = match &self.others {
+            _ if self.holds(node) => self.here.clone(),
+            Some(others) => others(node),
+            None => Address::Away,
+        };
+        match address {
             Address::At(base) => Ok(base),
             Address::Unsaid => {
                 let why =
@@ -65,6 +77,11 @@ impl Shelf {
 impl MediaStore for Shelf {
     fn place(&self) -> NodeId {
         self.node
+    }
+
+    fn holds(&self, place: NodeId) -> bool {
+        // Place 0 is an S3 bucket.
+        place == self.node || self.others.is_none() && place != NodeId(0)
     }
 
     fn upload(&self, media: MediaId, about: &MediaAbout, expires: TimeMs) -> Result<SignedRequest, Fault> {

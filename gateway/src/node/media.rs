@@ -12,7 +12,7 @@ use crate::about::Known;
 use crate::auth::KeyFile;
 use crate::config::Config;
 use crate::http::{Serving, Transfers};
-use crate::media::{self, Address, UrlKey};
+use crate::media::{self, Address, Addresses, UrlKey};
 
 /// Begins to keep media.
 pub(super) fn keep(
@@ -27,7 +27,8 @@ pub(super) fn keep(
     let key = UrlKey::derived(KeyFile::load(&config.token_key_file())?.secret());
     let (clock, among): (Arc<dyn Clock>, _) = (sequencer.clock(), Arc::downgrade(sequencer));
     let addresses = move |node| among.upgrade().map_or(Address::Away, |sequencer| address_of(node, &sequencer));
-    let opened = media::open(config, node, key, http, clock.clone(), Arc::new(addresses));
+    let addresses = (!sequencer.nodes().is_empty()).then(|| Arc::new(addresses) as Addresses);
+    let opened = media::open(config, node, key, http, clock.clone(), addresses);
     let opened = opened.map_err(|error| {
         StartError::new(
             format!("media cannot be kept: {error}"),

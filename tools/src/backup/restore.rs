@@ -8,7 +8,7 @@
 //! What always holds: only an empty directory is taken; every file is verified before the directory is a node's; what is
 //! interrupted leaves one that no node starts on and that the next attempt clears. What was erased, as any save in the directory knows,
 //! is in no file of it when it is a node's. The first start begins the new history
-//! in every shard, and the next life of every outbox.
+//! in every shard, and the next life of every outbox. The result is a single node, however many nodes voted in the saved shards.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ use logstore::io::Disk;
 use logstore::segment::BlockCache;
 use logstore::{Manifest, SegmentSet};
 use sequencer::erased_again::{self, Erased};
-use sequencer::founding::Planted;
+use sequencer::founding::{self, Planted};
 use serde::Serialize;
 
 use super::erased::KnownErasures;
@@ -34,6 +34,9 @@ use crate::exit::Outcome;
 use crate::import::plant;
 use crate::log::Progress;
 use crate::output::{Printer, Row};
+
+/// The restored node: the only voter of every shard.
+const NODE: NodeId = NodeId(1);
 
 /// Arguments.
 #[derive(ClapArgs)]
@@ -154,7 +157,7 @@ fn make(
     let disk = logstore::io::real(dir.path());
     let laid_out = lay_out(&Place { disk: &disk, path: dir.path() })?;
     sync_dir(&dir.path().join("segments"))?;
-    plant(&disk, NodeId(1), &laid_out.planted)?;
+    plant(&disk, NODE, &laid_out.planted)?;
     let identity = dir.finish(save.dev, &now, Some(save.history_id()?))?;
     Ok((format!("{:032x}", identity.history.0), laid_out))
 }
@@ -190,7 +193,7 @@ impl LaidOut {
         let checkpoint = manifest.checkpoint().with_context(|| format!("shard {shard} has nothing in the save"))?;
         self.planted.push(Planted { shard, sealed: checkpoint.seal });
         self.records += manifest.segments().iter().map(|info| info.counts.records).sum::<u64>();
-        manifest.store(&**place.disk)?;
+        founding::with_only_voter(manifest, NODE)?.store(&**place.disk)?;
         Ok(SegmentSet::open(place.disk, shard, &Arc::new(BlockCache::new(1 << 20)))?.verify()?)
     }
 }

@@ -126,7 +126,7 @@ impl Media {
         let place = store.place();
         self.step(MediaStep::Bytes { media, place, are_there: true }).await?;
         let shard = self.core.sequencer.shard_of_media(media);
-        let is_here = shard.look(|state, _| state.media(media).is_none_or(|row| row.place == place)).await?;
+        let is_here = shard.look(|state, _| state.media(media).is_none_or(|row| store.holds(row.place))).await?;
         if is_here { Ok(()) } else { store.remove(media).await.map_err(failed) }
     }
 
@@ -135,7 +135,7 @@ impl Media {
         let store = &self.policy()?.store;
         match () {
             () if row.is_uploaded => Ok(()),
-            () if row.place != store.place() => Err(not_uploaded()),
+            () if !store.holds(row.place) => Err(not_uploaded()),
             () if store.has(media, &row.about).await.map_err(failed)? => self.uploaded(media).await,
             () => Err(not_uploaded()),
         }

@@ -163,7 +163,7 @@ impl Media {
         let look = shard.look(|state, _| (state.media(media).cloned(), state.time()));
         let (Some(row), now) = look.await? else { return Ok(false) };
         let store = &self.policy()?.store;
-        if !row.is_leaving || row.place != store.place() {
+        if !row.is_leaving || !store.holds(row.place) {
             return Ok(false);
         }
         store.remove(media).await.map_err(super::failed)?;
