@@ -18,7 +18,7 @@ use futures::future::BoxFuture;
 use logstore::id::NodeId;
 use logstore::io::Written;
 use logstore::{Executor, Journal, JournalOptions};
-use sequencer::{Clock, Peering, Sequencer, SequencerOptions, SystemClock};
+use sequencer::{Clock, Peering, Sequencer, SequencerOptions, Startup, SystemClock};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -139,6 +139,8 @@ struct Front {
     stop: CancellationToken,
     serving: JoinHandle<()>,
     upkeep: JoinHandle<()>,
+    /// Logs what the process is waiting for.
+    watching: JoinHandle<()>,
 }
 
 impl Node {
@@ -183,17 +185,21 @@ impl Node {
         }
         refuse_other_segments(&ready.config, &ready.identity).await?;
         let written = Arc::new(Written::default());
+        ready.front.readiness.wait_for("the journal to be recovered");
         let journal = open_journal(&ready.config, written.clone()).await?;
+        let startup = Startup::default();
+        let progress = startup.clone();
+        ready.front.readiness.explain_by(move || progress.waiting_for());
         let (options, from) = (sequencer_options(&ready.config, &ready.identity), ready.identity.restored_from);
         let (opened, clock) = (journal.clone(), ready.clock.clone());
         let sequencer = match ready.among.take() {
-            None => Sequencer::open_restored(options, from, opened, clock).await,
+            None => Sequencer::open_restored_reporting(options, from, opened, clock, &startup).await,
             Some(Among { file, port }) => {
                 let peering = file.peering(&ready.identity).map_err(|why| other_cluster(&ready.config, &why))?;
                 let peering = Peering { tls: peer_tls, ..peering };
                 let options = SequencerOptions { shards: file.shards, ..options };
                 tracing::info!(node = ready.identity.node.0, "waits for a majority of the cluster's nodes");
-                Sequencer::open_among(options, peering, port.listen()?, opened, clock).await
+                Sequencer::open_among_reporting(options, peering, port.listen()?, opened, clock, &startup).await
             }
         };
         let sequencer = sequencer.map_err(|error| error::from_sequencer(error, &ready.config.data_dir))?;
@@ -337,6 +343,8 @@ impl Ready {
         };
         let parts = Arc::new(Parts { journal, written, sequencer, services, tails, gateway, gateways });
         status.running(&parts);
+        let shards = Arc::downgrade(&parts.sequencer);
+        front.readiness.explain_by(move || shards.upgrade()?.waiting_for());
         // One node of a cluster is enough.
         if config.dev && !parts.sequencer.is_read_only() && identity.node == NodeId(1) {
             seed::seed(&parts.services).await.map_err(error::from_seed)?;
@@ -414,13 +422,26 @@ impl Front {
             transfers: transfers.clone(),
         };
         let serving = tokio::spawn(http::serve(listener, pages, stop.clone()));
-        Front { readiness, calls, transfers, stop, serving, upkeep: tokio::spawn(http::metrics::upkeep(metrics)) }
+        let watching = tokio::spawn(http::log_while_unready(readiness.clone()));
+        Front {
+            readiness,
+            calls,
+            transfers,
+            stop,
+            serving,
+            watching,
+            upkeep: tokio::spawn(http::metrics::upkeep(metrics)),
+        }
     }
 
     async fn close(mut self) {
         self.stop.cancel();
         // A scraper that reads slowly does not hold up the end.
-        let _ = tokio::time::timeout(Duration::from_secs(1), &mut self.serving).await;
+        if tokio::time::timeout(Duration::from_secs(1), &mut self.serving).await.is_err() {
+            // The port is free when this returns.
+            self.serving.abort();
+            let _ = (&mut self.serving).await;
+        }
     }
 }
 
@@ -428,6 +449,7 @@ impl Drop for Front {
     fn drop(&mut self) {
         self.serving.abort();
         self.upkeep.abort();
+        self.watching.abort();
     }
 }
 

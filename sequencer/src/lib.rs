@@ -36,5 +36,5 @@ pub use runtime::{Machine, Simulation};
 pub use sealed_history::sealed_history;
 pub use shard::{
     Capacity, CompactPlan, Cut, Pause, PipelineSlot, Proposal, ProposalResult, Record, Sequencer, SequencerOptions,
-    Shard, ShardStatus, Survey, TailBatch, TailReader, TailStep,
+    Shard, ShardStatus, Startup, Survey, TailBatch, TailReader, TailStep,
 };

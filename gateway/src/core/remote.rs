@@ -61,13 +61,19 @@ pub(crate) enum Followed {
 
 impl RemoteCore {
     /// Waits until one of `cores` answers: it says of which history and shards the cluster is. Clients connect at `listen`.
-    pub(crate) async fn find(mut cores: Vec<SocketAddr>, tls: Option<PeerTls>, listen: SocketAddr) -> Arc<RemoteCore> {
+    /// `failed` is given the reason after each round in which none answered.
+    pub(crate) async fn find(
+        mut cores: Vec<SocketAddr>,
+        tls: Option<PeerTls>,
+        listen: SocketAddr,
+        failed: impl Fn(&str),
+    ) -> Arc<RemoteCore> {
         // Gateways that know the same cores do not all begin with the same one.
         let first = rand::random_range(0..cores.len().max(1));
         cores.rotate_left(first);
         let mut is_told = false;
         let greeted = loop {
-            match any(&cores, tls.as_ref()).await {
+            match any(&cores, tls.as_ref()).await.inspect_err(|why| failed(why)) {
                 Ok(greeted) => break greeted,
                 Err(why) if !is_told => tracing::warn!(why, "no core answers yet: waiting for one"),
                 Err(_) => {}

@@ -1,4 +1,6 @@
 //! Ready means: every shard can commit. Asked by committing something, at most twice a second.
+//!
+//! A process that is not ready says what it is waiting for, in the same words on `/readyz` and in its log (see `unready`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -13,6 +15,9 @@ const FRESH: Duration = Duration::from_millis(500);
 
 /// Commits something on every shard: how long each took, or why not. Must end in bounded time.
 pub(crate) type Probes = Arc<dyn Fn() -> BoxFuture<'static, Vec<ShardProbe>> + Send + Sync>;
+
+/// Completes the sentence "waiting for ...", if anything is known to be missing. Asks no other process.
+pub(crate) type Waits = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
 /// What became of one shard's probe.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -33,6 +38,8 @@ pub(crate) struct ShardProbe {
 pub(crate) struct Report {
     pub ready: bool,
     pub state: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiting_for: Option<String>,
     pub shards: Vec<ShardProbe>,
 }
 
@@ -44,6 +51,7 @@ const DRAINING: u8 = 2;
 pub(crate) struct Readiness {
     phase: AtomicU8,
     last: Mutex<Asked>,
+    waits: parking_lot::Mutex<Waits>,
 }
 
 #[derive(Default)]
@@ -56,7 +64,32 @@ struct Asked {
 impl Readiness {
     /// Not ready until [`Readiness::serve`].
     pub fn starting() -> Readiness {
-        Readiness { phase: AtomicU8::new(STARTING), last: Mutex::default() }
+        let waits = parking_lot::Mutex::new(Box::new(|| None) as Waits);
+        Readiness { phase: AtomicU8::new(STARTING), last: Mutex::default(), waits }
+    }
+
+    /// From now on the process is waiting for this.
+    pub fn wait_for(&self, what: impl Into<String>) {
+        let what = what.into();
+        self.explain_by(move || Some(what.clone()));
+    }
+
+    /// From now on `waits` says what the process is waiting for.
+    pub fn explain_by(&self, waits: impl Fn() -> Option<String> + Send + Sync + 'static) {
+        *self.waits.lock() = Box::new(waits);
+    }
+
+    /// What the process is waiting for; `None` if it is ready or draining. Commits probes only if something suggests trouble.
+    pub async fn waiting_for(&self) -> Option<String> {
+        let was_unready = self.last.lock().await.answer.as_ref().is_some_and(|(_, answer)| !answer.ready);
+        if self.phase.load(Ordering::Acquire) == SERVING && !was_unready && self.explanation().is_none() {
+            return None;
+        }
+        self.report().await.waiting_for.clone()
+    }
+
+    fn explanation(&self) -> Option<String> {
+        (self.waits.lock())()
     }
 
     /// From now on the shards decide; `otherwise` says in a word what it means when one does not answer.
@@ -79,11 +112,11 @@ impl Readiness {
     }
 
     async fn report_at(&self, now: Instant) -> Arc<Report> {
-        let down = |state| Arc::new(Report { ready: false, state, shards: Vec::new() });
+        let down = |state, waiting_for| Arc::new(Report { ready: false, state, waiting_for, shards: Vec::new() });
         match self.phase.load(Ordering::Acquire) {
             SERVING => self.ask(now).await,
-            DRAINING => down("draining"),
-            _ => down("starting"),
+            DRAINING => down("draining", None),
+            _ => down("starting", self.explanation().or_else(|| Some("its start to finish".into()))),
         }
     }
 
@@ -102,10 +135,16 @@ impl Readiness {
         let ready = !shards.is_empty() && shards.iter().all(|shard| shard.ready);
         metrics::gauge!("skein_ready").set(if ready { 1.0 } else { 0.0 });
         let state = if ready { "ready" } else { last.otherwise };
-        let answer = Arc::new(Report { ready, state, shards });
+        let waiting_for = if ready { None } else { self.explanation().or_else(|| first_failure(&shards)) };
+        let answer = Arc::new(Report { ready, state, waiting_for, shards });
         last.answer = Some((now, answer.clone()));
         answer
     }
+}
+
+fn first_failure(shards: &[ShardProbe]) -> Option<String> {
+    let failed = shards.iter().find(|shard| !shard.ready)?;
+    Some(format!("shard {} to commit: {}", failed.shard, failed.reason.as_deref().unwrap_or("it does not")))
 }
 
 #[cfg(test)]
@@ -145,6 +184,19 @@ mod tests {
         let report = readiness.report().await;
         assert!(!report.ready);
         assert_eq!(report.shards.iter().find(|shard| !shard.ready).unwrap().shard, 2);
+    }
+
+    #[tokio::test]
+    async fn watching_a_healthy_node_commits_nothing_and_an_unready_one_says_what_it_waits_for() {
+        let (readiness, asked) = (Readiness::starting(), Arc::new(AtomicUsize::new(0)));
+        readiness.wait_for("the journal");
+        assert_eq!(readiness.waiting_for().await.as_deref(), Some("the journal"));
+        readiness.explain_by(|| None);
+        let full = ShardProbe { reason: Some("no space".into()), ..probe(2, false) };
+        readiness.serve(counted(asked.clone(), vec![probe(1, true), full]), "no").await;
+        assert_eq!((readiness.waiting_for().await, asked.load(Ordering::Relaxed)), (None, 0));
+        assert_eq!(readiness.report().await.waiting_for.as_deref(), Some("shard 2 to commit: no space"));
+        assert_eq!(readiness.waiting_for().await, readiness.report().await.waiting_for);
     }
 
     #[tokio::test]

@@ -53,7 +53,16 @@ impl GatewayNode {
         let status = move |_: StatusQuery| StatusPage::Gateway(status(&words, began, shown.get()));
         let front = Front::open(http_port.listen()?, Arc::new(status));
         let peer_tls = crate::tls::peer_tls(&config.cluster.tls)?;
-        let cores = RemoteCore::find(config.gateway.cores.clone(), peer_tls, client_addr).await;
+        let addresses = config.gateway.cores.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let any_core = format!("a core to answer (tried {addresses})");
+        front.readiness.wait_for(&any_core);
+        let failed = |why: &str| front.readiness.wait_for(format!("{any_core}; {why}"));
+        let cores = RemoteCore::find(config.gateway.cores.clone(), peer_tls, client_addr, failed).await;
+        let followed = Arc::downgrade(&cores);
+        front.readiness.explain_by(move || match followed.upgrade()?.followed() {
+            Followed::Core(..) => None,
+            Followed::Nobody(why) => Some(format!("{any_core}; {why}")),
+        });
         let limits = Arc::new(config.limits.clone());
         let gateway = Gateway::new(cores.clone(), cores.keys(), limits, Arc::new(SystemClock));
         let _ = running.set((cores.clone(), Arc::downgrade(&gateway)));

@@ -9,6 +9,7 @@
 //! whatever is interrupted goes on where it ended. What is refused changes nothing.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use logstore::id::{HistoryId, NodeId};
@@ -18,10 +19,12 @@ use tokio::time::{Instant, sleep};
 
 use super::checks::check;
 use super::port::Port;
-use super::{StartError, keys};
+use super::status::StatusSource;
+use super::{Front, StartError, keys};
 use crate::cluster_file::{ClusterFile, NODES_MAX};
 use crate::config::Config;
 use crate::data_dir::{DataDir, DataDirError, io, owner_of_this_process, write_synced};
+use crate::http::StatusPage;
 
 const FOUNDING_FILE: &str = "founding.toml";
 const JOINING_FILE: &str = "joining.toml";
@@ -83,10 +86,14 @@ pub(super) async fn cluster_of(
     let (founding, is_joining) =
         (ClusterFile::read_founding(&dir.join(FOUNDING_FILE))?, dir.join(JOINING_FILE).exists());
     let (register, key) = match founding {
-        Some((plan, wanted)) => give(config, plan, wanted, tls).await?,
+        Some((plan, wanted)) => {
+            let what = format!("all {wanted} nodes to join the new cluster; start the others with --join");
+            waiting_for(config, what, give(config, plan, wanted, tls)).await?
+        }
         None if !config.cluster.join.is_empty() => {
             refuse_used(lock)?;
-            join(config, dir, tls, UNREACHABLE_MAX).await?
+            let what = format!("the cluster at {} to admit this node and all others", config.cluster.join.join(", "));
+            waiting_for(config, what, join(config, dir, tls, UNREACHABLE_MAX)).await?
         }
         None if is_joining => {
             return Err(StartError::new(
@@ -102,6 +109,21 @@ pub(super) async fn cluster_of(
     plan.found_in(lock, node, config.dev, now)?;
     forget(dir)?;
     Ok(Some(plan))
+}
+
+/// Answers on the HTTP port while `step` runs, which takes as long as the slowest node takes to be started.
+async fn waiting_for<T>(
+    config: &Config,
+    what: String,
+    step: impl Future<Output = Result<T, StartError>>,
+) -> Result<T, StartError> {
+    let source = StatusSource::without_identity(config, config.listen);
+    let status = Arc::new(move |query| StatusPage::Node(source.status(query)));
+    let front = Front::open(Port::bind(config.http, "http")?.listen()?, status);
+    front.readiness.wait_for(what);
+    let outcome = step.await;
+    front.close().await;
+    outcome
 }
 
 /// At the first node: until all others are there.

@@ -24,10 +24,17 @@ pub(super) struct StatusSource {
 
 impl StatusSource {
     pub fn new(config: &Config, identity: &Identity, listen: SocketAddr) -> StatusSource {
+        let mut source = StatusSource::without_identity(config, listen);
+        (source.words.node, source.words.history) = (identity.node.0, format!("{:032x}", identity.history.0));
+        source
+    }
+
+    /// For a node that has not joined its cluster yet: its number is 0 and its history is empty.
+    pub fn without_identity(config: &Config, listen: SocketAddr) -> StatusSource {
         let words = Status {
             version: env!("CARGO_PKG_VERSION"),
-            node: identity.node.0,
-            history: format!("{:032x}", identity.history.0),
+            node: 0,
+            history: String::new(),
             dev: config.dev,
             durability: http::DURABILITY,
             data_dir: config.data_dir.display().to_string(),

@@ -152,6 +152,11 @@ impl Group {
         }
     }
 
+    /// Whether [`Group::recovered`] would return at once.
+    pub(crate) fn is_recovered(&self) -> bool {
+        has_recovered(&self.metrics()) && !self.owes()
+    }
+
     /// Up to where everything is committed that anybody was told of by now, as far as a quorum confirms that nobody else leads; `None` if
     /// this node does not lead, or has not led for long enough to know.
     pub(crate) async fn read_index(&self) -> Option<LogIndex> {

@@ -21,7 +21,7 @@ use crate::runtime::{self, Task};
 use crate::shard::nodes::Nodes;
 use crate::shard::opening::{Opening, Others};
 use crate::shard::replicas::Replicas;
-use crate::shard::{SequencerOptions, Shard, around, outbox};
+use crate::shard::{SequencerOptions, Shard, Startup, around, outbox};
 use crate::{Clock, Result, SystemClock};
 
 /// A node that stops waits so long until others lead what it led. Otherwise they elect when it is gone, which takes them as long.
@@ -72,7 +72,18 @@ impl Sequencer {
         journal: Journal,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Sequencer>> {
-        Opening::begin(options, from, Others::alone(), journal, clock)?.open().await.map(Arc::new)
+        Sequencer::open_restored_reporting(options, from, journal, clock, &Startup::default()).await
+    }
+
+    /// Like [`Sequencer::open_restored`], and reports its progress to `startup`.
+    pub async fn open_restored_reporting(
+        options: SequencerOptions,
+        from: Option<HistoryId>,
+        journal: Journal,
+        clock: Arc<dyn Clock>,
+        startup: &Startup,
+    ) -> Result<Arc<Sequencer>> {
+        Opening::begin(options, from, Others::alone(), journal, clock)?.reporting_to(startup).open().await.map(Arc::new)
     }
 
     /// Opens the shards of a node of a cluster, on each node of which every shard has a replica. Returns when a majority of them is there
@@ -84,19 +95,21 @@ impl Sequencer {
         journal: Journal,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Sequencer>> {
-        Sequencer::open_among_boxed(options, peering, listener, journal, clock).await
+        Sequencer::open_among_reporting(options, peering, listener, journal, clock, &Startup::default()).await
     }
 
-    /// Boxed for the same reason as [`Opening::open`].
+    /// Like [`Sequencer::open_among`], and reports its progress to `startup`.
+    // Boxed for the same reason as `Opening::open`.
     #[inline(never)]
-    fn open_among_boxed(
+    pub fn open_among_reporting(
         options: SequencerOptions,
         peering: Peering,
         listener: TcpListener,
         journal: Journal,
         clock: Arc<dyn Clock>,
+        startup: &Startup,
     ) -> BoxFuture<'static, Result<Arc<Sequencer>>> {
-        Box::pin(Sequencer::connect_and_open(options, peering, listener, journal, clock))
+        Box::pin(Sequencer::connect_and_open(options, peering, listener, journal, clock, startup.clone()))
     }
 
     async fn connect_and_open(
@@ -105,7 +118,9 @@ impl Sequencer {
         listener: TcpListener,
         journal: Journal,
         clock: Arc<dyn Clock>,
+        startup: Startup,
     ) -> Result<Arc<Sequencer>> {
+        startup.set_peers(&peering.nodes, peering.node);
         peering.tls.as_ref().map_or(Ok(()), |tls| tls.check_own(peering.node))?;
         let (us, replicas) = (Arc::new(Us::new(peering)), Replicas::over(journal.clone()));
         let (tonic, questions) = (Arc::new(Tonic::new(&us)?), Questions::default());
@@ -116,7 +131,8 @@ impl Sequencer {
         let answering = Answering::start(listener, us.clone(), replicas, questions.clone(), places, clock.clone());
         // Before anything is opened: who is none of them has to hear it, and change nothing.
         tonic.greet().await?;
-        let sequencer = Sequencer::open_with(options, others, journal, clock).await?;
+        let opening = Opening::begin(options, None, others, journal, clock)?.reporting_to(&startup);
+        let sequencer = Arc::new(opening.open().await?);
         {
             let mut running = sequencer.running.lock();
             running.answering = Some(answering);
@@ -126,6 +142,7 @@ impl Sequencer {
     }
 
     /// The same, reaching them as it is told.
+    #[cfg(test)]
     pub(crate) async fn open_with(
         options: SequencerOptions,
         others: Others,

@@ -35,6 +35,7 @@ mod simulated_effects;
 #[cfg(test)]
 mod simulated_stops;
 mod staging;
+mod startup;
 mod survey;
 mod tail;
 mod tally;
@@ -57,6 +58,7 @@ pub(crate) use plan::even_table;
 pub use proposer::Pause;
 pub(crate) use replicas::Replicas;
 pub(crate) use sealing::{ReplayedShard, WithoutMerges, install_segments};
+pub use startup::Startup;
 pub use survey::Survey;
 pub use tail::{TailBatch, TailReader, TailStep};
 

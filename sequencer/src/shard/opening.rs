@@ -26,6 +26,7 @@ use crate::shard::plan::{Plan, bucket_table};
 use crate::shard::proposer::{Proposer, ProposerLimits, ProposerTask};
 use crate::shard::replicas::Replicas;
 use crate::shard::sealing::{self, MergeWhen, Restored, SealWhen, SealingOptions, Turns};
+use crate::shard::startup::{Stage, Startup};
 use crate::shard::{Sequencer, SequencerOptions, Shard};
 use crate::{Clock, Command, Error, Outcome, Result};
 
@@ -72,6 +73,7 @@ pub(super) struct Opening {
     /// None: there is nobody to ask.
     asking: Option<Asking>,
     ticker: Ticker,
+    startup: Startup,
 }
 
 impl Opening {
@@ -91,7 +93,23 @@ impl Opening {
         }
         let elsewhere = others.voters.iter().copied().filter(|node| *node != options.node).collect();
         let asking = others.transport.clone().map(|transport| clock.ask(elsewhere, transport));
-        Ok(Opening { options, restored_from, others, journal, cache, clock, asking, ticker })
+        Ok(Opening {
+            options,
+            restored_from,
+            others,
+            journal,
+            cache,
+            clock,
+            asking,
+            ticker,
+            startup: Startup::default(),
+        })
+    }
+
+    /// Reports its progress to `startup`.
+    pub(super) fn reporting_to(self, startup: &Startup) -> Opening {
+        startup.set_clock(self.clock.clone());
+        Opening { startup: startup.clone(), ..self }
     }
 
     /// Opens all shards.
@@ -191,6 +209,7 @@ impl Opening {
         }
         for one in &started {
             one.group.recovered().await?;
+            self.startup.recovered(one.core.shard());
         }
         Ok(started)
     }
@@ -205,17 +224,21 @@ impl Opening {
         let (node, journal, cache) = (self.options.node, self.journal.clone(), self.cache.clone());
         let peers = self.others.peers(id);
         let (transport, voters) = (self.others.transport.clone(), self.others.voters.clone());
+        let startup = self.startup.clone();
         async move {
             if let Some(transport) = transport {
+                startup.reached(id, Stage::AskingPeers);
                 let recalled = owed::recall(&*transport, Replica { node, shard: id }, &voters, &journal).await;
                 recalled.map_err(|error| Error::Raft { shard: id, what: error.to_string() })?;
             }
+            startup.reached(id, Stage::Loading);
             let opened = journal.clone();
             let restored = runtime::blocking(move || sealing::restore(&opened, id, &cache, store_bytes)).await;
             let restored = restored.map_err(|_| Error::Raft { shard: id, what: "the node is stopping".to_string() });
             let Restored { state, sealed, rows, checkpoint } = restored??;
             let core = Arc::new(ShardCore::above(state, sealed, rows, checkpoint.clone(), options));
             let group = Group::start(node, journal, core.clone(), checkpoint, peers).await?;
+            startup.reached(id, Stage::Recovering(group.clone()));
             Ok(Started { core, group })
         }
     }
