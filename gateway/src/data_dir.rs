@@ -14,10 +14,10 @@
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{Read, Seek, Write};
 use std::net::SocketAddr;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use logstore::id::{HistoryId, NodeId};
+use logstore::io::private;
 use serde::{Deserialize, Serialize};
 
 /// The newest layout of a data directory this program knows.
@@ -176,10 +176,10 @@ impl HeldDataDir {
 impl DataDir {
     /// Creates the directory if need be, and locks it.
     pub fn lock(path: &Path, owner: &Owner) -> Result<DataDir, DataDirError> {
-        create_private_dir(path).map_err(io("create", path))?;
+        private::create_dir_all(path).map_err(io("create", path))?;
         let lock_path = path.join(LOCK_FILE);
         let mut options = OpenOptions::new();
-        let lock = options.read(true).write(true).create(true).truncate(false).open(&lock_path);
+        let lock = private::open(options.read(true).write(true).create(true).truncate(false), &lock_path);
         let lock = lock.map_err(io("write", &lock_path))?;
         match lock.try_lock() {
             Ok(()) => {}
@@ -306,11 +306,6 @@ pub(crate) fn io<'a>(operation: &'static str, path: &'a Path) -> impl FnOnce(std
     move |source| DataDirError::Io { operation, path: path.into(), source }
 }
 
-/// Messages and keys are in it: only its owner looks inside.
-fn create_private_dir(path: &Path) -> std::io::Result<()> {
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
-}
-
 fn read_toml<T: serde::de::DeserializeOwned>(file: &File) -> std::io::Result<T> {
     let text = std::io::read_to_string(file.take(FILE_BYTES_MAX))?;
     toml::from_str(&text).map_err(|error| std::io::Error::other(error.message().to_owned()))
@@ -321,7 +316,7 @@ pub(crate) fn write_synced(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
     let mut draft = path.as_os_str().to_owned();
     draft.push(".new");
     let draft = PathBuf::from(draft);
-    let mut file = File::create(&draft)?;
+    let mut file = private::create(&draft)?;
     file.write_all(bytes)?;
     file.sync_all()?;
     std::fs::rename(&draft, path)?;

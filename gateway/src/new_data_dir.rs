@@ -55,7 +55,7 @@ impl NewDataDir {
             }
         }
         let journal = path.join("journal");
-        std::fs::create_dir(&journal).map_err(io("create", &journal))?;
+        logstore::io::private::create_dir_all(&journal).map_err(io("create", &journal))?;
         File::open(path).and_then(|dir| dir.sync_all()).map_err(io("sync", path))?;
         Ok(new)
     }

@@ -165,6 +165,7 @@ impl Node {
             Some(identity) => refuse_other_mode(&config, &identity)?,
             None => space::require_room_for_a_new_node(&config)?,
         }
+        checks::warn_if_exposed(&config);
         // A wrong key is told now, not when somebody's phone is to be woken.
         drop((open_providers(&config)?, open_issuers(&config, Arc::new(SystemClock))?));
         let (tokens, peer_tls) = (keys::open(&config)?, crate::tls::peer_tls(&config.cluster.tls)?);

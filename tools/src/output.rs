@@ -174,6 +174,13 @@ fn written(result: io::Result<()>) -> Result<(), Failure> {
     }
 }
 
+/// Warns on standard error if other users can access a directory that receives messages and password hashes.
+pub fn warn_if_exposed(dir: &std::path::Path) {
+    if let Some(exposed) = logstore::io::private::find_exposed(dir) {
+        eprintln!("skein: warning: {exposed}");
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -12,11 +12,11 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
 use gateway::client::{Progress, Tokens};
+use logstore::io::private;
 use serde::{Deserialize, Serialize};
 
 /// A saved sign-in.
@@ -151,7 +151,7 @@ impl Profiles {
         let path = self.file(profile, "lock");
         let say = || format!("cannot lock {}", path.display());
         let mut options = OpenOptions::new();
-        let file = options.create(true).truncate(false).write(true).mode(0o600).open(&path).with_context(say)?;
+        let file = private::open(options.create(true).truncate(false).write(true), &path).with_context(say)?;
         file.lock().with_context(say)?;
         Ok(file)
     }
@@ -161,9 +161,7 @@ impl Profiles {
     }
 
     fn create_dir(&self) -> anyhow::Result<()> {
-        let mut builder = fs::DirBuilder::new();
-        let made = builder.recursive(true).mode(0o700).create(&self.dir);
-        made.with_context(|| format!("cannot create {}", self.dir.display()))
+        private::create_dir_all(&self.dir).with_context(|| format!("cannot create {}", self.dir.display()))
     }
 
     fn write(&self, path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
@@ -172,8 +170,7 @@ impl Profiles {
         draft.push(format!(".{}.new", std::process::id()));
         let draft = PathBuf::from(draft);
         let say = || format!("cannot write {}", path.display());
-        let mut options = OpenOptions::new();
-        let mut file = options.create(true).truncate(true).write(true).mode(0o600).open(&draft).with_context(say)?;
+        let mut file = private::create(&draft).with_context(say)?;
         file.write_all(bytes).with_context(say)?;
         fs::rename(&draft, path).with_context(say)
     }

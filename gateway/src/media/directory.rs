@@ -76,7 +76,7 @@ impl From<io::Error> for Unfit {
 impl Directory {
     /// Opens a directory, which is made if there is none.
     pub(crate) fn open(root: &Path, keep_free: u64) -> io::Result<Directory> {
-        std::fs::create_dir_all(root)?;
+        logstore::io::private::create_dir_all(root)?;
         let disk = logstore::io::real(root);
         disk.create_dir(INCOMING)?;
         disk.create_dir(KEPT)?;

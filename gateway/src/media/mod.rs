@@ -87,7 +87,8 @@ pub(crate) fn policy(config: &Config, keeping: &Keeping) -> MediaPolicy {
     }
 }
 
-fn directory_of(config: &Config) -> PathBuf {
+/// The directory of uploads, if `media.store` is one.
+pub(crate) fn directory_of(config: &Config) -> PathBuf {
     match &config.media.directory {
         said if said.as_os_str().is_empty() => config.data_dir.join("media"),
         said => said.clone(),

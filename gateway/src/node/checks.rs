@@ -65,3 +65,14 @@ pub(super) fn refuse_other_history(found: HistoryId, identity: &Identity, data_d
         "put node.toml back from a copy of this directory",
     ))
 }
+
+/// Warns about data that other users of the machine can access. Modes of existing files are left to the operator.
+pub(super) fn warn_if_exposed(config: &Config) {
+    let media = crate::media::directory_of(config);
+    let media = (!media.starts_with(&config.data_dir)).then_some(&media);
+    for exposed in
+        [&config.data_dir].into_iter().chain(media).filter_map(|dir| logstore::io::private::find_exposed(dir))
+    {
+        tracing::warn!("{exposed}");
+    }
+}

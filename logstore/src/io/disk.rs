@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{DataFile, Disk};
+use super::{DataFile, Disk, private};
 
 /// A directory of the file system.
 pub struct RealDisk {
@@ -28,7 +28,7 @@ impl RealDisk {
 impl Disk for RealDisk {
     fn create_dir(&self, dir: &str) -> io::Result<()> {
         let path = self.at(dir);
-        fs::create_dir_all(&path)?;
+        private::create_dir_all(&path)?;
         path.parent().map_or(Ok(()), sync_names)
     }
 
@@ -51,7 +51,7 @@ impl Disk for RealDisk {
     }
 
     fn create(&self, path: &str) -> io::Result<Arc<dyn DataFile>> {
-        let file = OpenOptions::new().read(true).write(true).create_new(true).open(self.at(path))?;
+        let file = private::open(OpenOptions::new().read(true).write(true).create_new(true), &self.at(path))?;
         Ok(Arc::new(RealFile { file }))
     }
 

@@ -8,6 +8,7 @@ pub mod disk;
 pub mod faulty;
 #[cfg(feature = "plants")]
 mod page_cache;
+pub mod private;
 mod read_only;
 mod scratch;
 mod written;

@@ -12,6 +12,7 @@ use gateway::client::Error;
 use logstore::Entry;
 use logstore::entries::{EntriesHead, EntriesReader, EntriesWriter};
 use logstore::id::{HistoryId, LogIndex, ShardId};
+use logstore::io::private;
 use sequencer::points::EntryRun;
 
 use super::points::follows;
@@ -34,7 +35,7 @@ pub fn fetch(remote: &Remote, store: &Store, before: &Save, save: &mut Save) -> 
     store.remove_entries(save.save)?;
     save.since = Some(before.save);
     let dir = store.entries_dir(save.save);
-    fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    private::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let missing = fetch_all(remote, store, before, save)?;
     if let Some(missing) = missing {
         store.remove_entries(save.save)?;
@@ -104,7 +105,7 @@ fn write(
     progress: &Progress,
 ) -> anyhow::Result<Result<SavedEntries, String>> {
     let out = Hashed {
-        out: BufWriter::with_capacity(BUFFER_BYTES, File::create(path)?),
+        out: BufWriter::with_capacity(BUFFER_BYTES, private::create(path)?),
         hasher: blake3::Hasher::new(),
         bytes: 0,
     };

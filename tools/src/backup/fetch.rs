@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use logstore::SegmentSet;
-use logstore::io::Disk;
+use logstore::io::{Disk, private};
 use logstore::segment::{BlockCache, SegmentInfo};
 
 use super::store::sync_dir;
@@ -65,11 +65,13 @@ fn fetch_one(
 ) -> anyhow::Result<()> {
     let path = root.join(info.path());
     let dir = path.parent().context("a segment lies in a directory")?;
-    fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    private::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let draft = path.with_extension("tmp");
     remove_if_there(&draft)?;
     let is_linked = link.is_some_and(|data| fs::hard_link(data.join(info.path()), &draft).is_ok());
     if is_linked {
+        // A link shares the mode of the node's file, which an earlier version may have created.
+        private::restrict(&File::open(&draft)?)?;
         progress.add(info.file_bytes);
     } else {
         let written = download(remote, info, &draft, progress);
@@ -81,7 +83,7 @@ fn fetch_one(
 }
 
 fn download(remote: &Remote, info: &SegmentInfo, draft: &Path, progress: &Progress) -> anyhow::Result<()> {
-    let mut file = File::create(draft)?;
+    let mut file = private::create(draft)?;
     let mut offset = 0;
     while offset < info.file_bytes {
         let piece = remote.read(&info.path(), offset, PIECE_BYTES)?;

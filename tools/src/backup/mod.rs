@@ -176,6 +176,7 @@ pub fn save(
     globals: &Globals,
 ) -> Result<Saved, Failure> {
     store.create()?;
+    crate::output::warn_if_exposed(store.root());
     let mut saves = store.saves()?;
     let number = saves.last().map_or(0, |save| save.save) + 1;
     let runtime = export::runtime()?;

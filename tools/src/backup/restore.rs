@@ -10,7 +10,7 @@
 //! is in no file of it when it is a node's. The first start begins the new history
 //! in every shard, and the next life of every outbox. The result is a single node, however many nodes voted in the saved shards.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -20,7 +20,7 @@ use clap::Args as ClapArgs;
 use gateway::data_dir::owner_of_this_process;
 use gateway::new_data_dir::NewDataDir;
 use logstore::id::{NodeId, TimeMs};
-use logstore::io::Disk;
+use logstore::io::{Disk, private};
 use logstore::segment::BlockCache;
 use logstore::{Manifest, SegmentSet};
 use sequencer::erased_again::{self, Erased};
@@ -33,7 +33,7 @@ use super::store::{Save, Store, sync_dir};
 use crate::exit::Outcome;
 use crate::import::plant;
 use crate::log::Progress;
-use crate::output::{Printer, Row};
+use crate::output::{Printer, Row, warn_if_exposed};
 
 /// The restored node: the only voter of every shard.
 const NODE: NodeId = NodeId(1);
@@ -154,6 +154,7 @@ fn make(
     let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
     let owner = owner_of_this_process(([127, 0, 0, 1], 0).into(), &now);
     let dir = NewDataDir::begin(data_dir, &owner)?;
+    warn_if_exposed(data_dir);
     let disk = logstore::io::real(dir.path());
     let laid_out = lay_out(&Place { disk: &disk, path: dir.path() })?;
     sync_dir(&dir.path().join("segments"))?;
@@ -223,8 +224,12 @@ pub(super) fn bring(
 
 fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     let dir = to.parent().context("a segment lies in a directory")?;
-    fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    fs::copy(from, to)
-        .and_then(|_| File::open(to)?.sync_all())
-        .with_context(|| format!("cannot write {}", to.display()))
+    private::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    // Not `fs::copy`, which would copy the backup's mode as well.
+    let mut source = File::open(from).with_context(|| format!("cannot read {}", from.display()))?;
+    let copied = private::create(to).and_then(|mut copy| {
+        std::io::copy(&mut source, &mut copy)?;
+        copy.sync_all()
+    });
+    copied.with_context(|| format!("cannot write {}", to.display()))
 }

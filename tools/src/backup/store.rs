@@ -20,6 +20,7 @@ use anyhow::{Context, anyhow, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use logstore::id::{HistoryId, ShardId};
+use logstore::io::private;
 use logstore::segment::BlockCache;
 use logstore::{Manifest, SegmentSet};
 use serde::{Deserialize, Serialize};
@@ -107,7 +108,7 @@ impl Store {
         if !saves.is_dir() && self.root.read_dir().is_ok_and(|mut names| names.next().is_some()) {
             bail!("{} is neither empty nor a directory of backups", self.root.display());
         }
-        fs::create_dir_all(&saves).with_context(|| format!("cannot create {}", saves.display()))?;
+        private::create_dir_all(&saves).with_context(|| format!("cannot create {}", saves.display()))?;
         sync_dir(&self.root)
     }
 
@@ -130,7 +131,7 @@ impl Store {
         let draft = path.with_extension("tmp");
         let mut line = serde_json::to_vec(save)?;
         line.push(b'\n');
-        let mut file = File::create(&draft).with_context(|| format!("cannot write {}", draft.display()))?;
+        let mut file = private::create(&draft).with_context(|| format!("cannot write {}", draft.display()))?;
         file.write_all(&line)?;
         writeln!(file, "blake3 {}", blake3::hash(&line).to_hex())?;
         file.sync_all()?;

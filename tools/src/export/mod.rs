@@ -14,7 +14,7 @@ use clap::{Args as ClapArgs, ValueEnum};
 use hashbrown::HashSet;
 use logstore::SegmentSet;
 use logstore::id::ConversationId;
-use logstore::io::Disk;
+use logstore::io::{Disk, private};
 use logstore::segment::BlockCache;
 use serde::Serialize;
 
@@ -189,7 +189,7 @@ fn jsonl_to(path: &Path, sets: &[Arc<SegmentSet>], selection: &Selection) -> Res
         return Ok(jsonl::write(sets, selection, &mut BufWriter::new(io::stdout().lock()), &mut step)?);
     }
     let draft = draft_of(path)?;
-    let file = File::create(&draft).with_context(|| format!("cannot write {}", draft.display()))?;
+    let file = private::create(&draft).with_context(|| format!("cannot write {}", draft.display()))?;
     let mut out = BufWriter::with_capacity(1 << 20, file);
     let written = jsonl::write(sets, selection, &mut out, &mut step).and_then(|written| {
         out.flush()?;

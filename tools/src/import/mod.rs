@@ -188,6 +188,7 @@ fn lay_out(
     let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
     let owner = owner_of_this_process(([127, 0, 0, 1], 0).into(), &now);
     let dir = NewDataDir::begin(data_dir, &owner)?;
+    crate::output::warn_if_exposed(data_dir);
     let (disk, node, history) = (logstore::io::real(dir.path()), NodeId(1), new_history());
     let new = NewShards {
         node,

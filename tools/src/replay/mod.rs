@@ -156,7 +156,7 @@ fn write_map(path: &Path, stage: &Stage) -> anyhow::Result<()> {
     let map: serde_json::Map<String, serde_json::Value> = pairs
         .map(|(conversation, group)| (conversation.id.clone(), ConversationId::from_bytes(group.id).to_string().into()))
         .collect();
-    let file = std::fs::File::create(path).with_context(|| format!("cannot write {}", path.display()))?;
+    let file = logstore::io::private::create(path).with_context(|| format!("cannot write {}", path.display()))?;
     serde_json::to_writer(std::io::BufWriter::new(file), &map)?;
     Ok(())
 }

@@ -133,7 +133,7 @@ async fn save(transfers: &Transfers, download: &Download, to: &Path) -> Result<(
 
 async fn write(transfers: &Transfers, download: &Download, to: &Path) -> Result<(), Failure> {
     let (context, about) = (|| to.display().to_string(), &download.about);
-    let mut file = File::create(to).await.with_context(context)?;
+    let mut file = File::from_std(logstore::io::private::create(to).with_context(context)?);
     transfers.download(&download.request, &mut file).await?;
     file.sync_all().await.with_context(context)?;
     let found = sha256_of(File::open(to).await.with_context(context)?).await.with_context(context)?;

@@ -24,6 +24,7 @@ mod live_import_interrupted;
 mod log;
 mod log_merged;
 mod long_export;
+mod permissions;
 mod personal;
 mod points;
 mod read_around;
