@@ -205,6 +205,16 @@ pub enum Error {
         /// The last entry of the journal.
         last: LogIndex,
     },
+    /// Every attempt at a cut of all shards split some operation between two of them.
+    #[error(
+        "no consistent cut of all shards in {attempts} attempts ({why}); check that all nodes are up, and try again"
+    )]
+    NoCausalCut {
+        /// How many cuts were made.
+        attempts: u32,
+        /// What was wrong with the last one.
+        why: String,
+    },
     /// The shard did not answer in time.
     #[error("shard {shard} did not {what} within {ms} ms")]
     Timeout {

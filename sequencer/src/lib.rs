@@ -3,6 +3,7 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod causality;
 mod clock;
 mod codec;
 mod command;

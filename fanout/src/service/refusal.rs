@@ -67,6 +67,7 @@ impl From<sequencer::Error> for Fault {
         tracing::error!(%error, "a request failed");
         match &error {
             sequencer::Error::Timeout { .. } => Fault::later(Code::Timeout, error.to_string(), RETRY_AFTER),
+            sequencer::Error::NoCausalCut { .. } => Fault::later(Code::Busy, error.to_string(), RETRY_AFTER),
             sequencer::Error::Unreadable { conversation, .. } => {
                 Fault::new(Code::Damaged, format!("a part of the log that holds {conversation} is damaged"))
             }

@@ -25,6 +25,7 @@ mod effect;
 mod field;
 mod forward;
 mod group;
+pub(crate) mod hold;
 mod import;
 mod join;
 mod lifetimes;

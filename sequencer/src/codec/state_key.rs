@@ -70,6 +70,9 @@ impl Key {
     pub(crate) const RESIDENT_PREFIXES: [[u8; 1]; 7] =
         [[OUTBOX], [OUTBOX_PAGE], [INBOX], [SHARD], [FIGURES], [FACTS], [FOLLOWERS]];
 
+    /// The prefixes of the rows that say how far effects between shards have come.
+    pub(crate) const MAILBOX_PREFIXES: [[u8; 1]; 3] = [[OUTBOX], [INBOX], [SHARD]];
+
     /// The key's bytes.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(KEY_LEN);

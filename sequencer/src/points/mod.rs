@@ -132,8 +132,8 @@ fn lower(limits: &mut Limits, cuts: &BTreeMap<ShardId, Cut>, emitted: &BTreeMap<
         for (from, of) in emitted {
             let last = of.last.get(target).copied().unwrap_or(0);
             if cut.applied_of(*from, of.incarnation) > last {
-                limits.insert((*target, *from), last);
-                is_any = true;
+                // The same limit again: the base itself is ahead, and cannot be cut lower. `causality::repair` is for that.
+                is_any |= limits.insert((*target, *from), last) != Some(last);
             }
         }
     }

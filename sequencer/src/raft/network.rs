@@ -76,6 +76,8 @@ pub(crate) trait Transport: Send + Sync + 'static {
     /// Tells a replica of segments that it may lack, or gives it a piece of one; it answers what it wants next. In bulk and never before
     /// anything else.
     fn catch_up(&self, to: Replica, sent: Sent) -> Answer<Wants>;
+    /// Asks another node to hold back its effects for a cut, or to go on. An older or silent node does not, which is no error.
+    fn hold(&self, at: NodeId, hold: crate::shard::Hold) -> BoxFuture<'static, ()>;
     /// What another node's clock shows; `None` if it does not say.
     fn time(&self, of: NodeId) -> BoxFuture<'static, Option<TimeMs>>;
     /// What a replica remembers of what node `by` has acknowledged to it, and what it has itself.

@@ -22,15 +22,17 @@ use super::raw::Raw;
 use super::segments::Segments;
 use super::tls::server_name;
 use super::{
-    ACKNOWLEDGED, APPEND, ASK, CONNECT_LIMIT, CONNECTION_WINDOW_BYTES, HELLO, KEEP_ALIVE, KEEP_ALIVE_LIMIT,
+    ACKNOWLEDGED, APPEND, ASK, CONNECT_LIMIT, CONNECTION_WINDOW_BYTES, HELLO, HOLD, KEEP_ALIVE, KEEP_ALIVE_LIMIT,
     MESSAGE_BYTES_MAX, QUESTION, STREAM_WINDOW_BYTES, TIME, Us, knock,
 };
+use crate::codec::hold::encode_hold;
 use crate::codec::memory::{decode_remembered, encode_question};
 use crate::codec::peer::{Append, Ask, decode_time, decode_transferred, decode_voted};
 use crate::raft::catch_up::{Sent, Wants};
 use crate::raft::memory::Remembered;
 use crate::raft::network::{Answer, Appended, Appends, Replica, Transport, unreachable};
 use crate::raft::types::TypeConfig;
+use crate::shard::Hold;
 use crate::{Error, Malformed};
 
 /// Longer than any call's own limit.
@@ -174,6 +176,18 @@ impl Transport for Tonic {
             Some(way) => way.segments.catch_up(to, sent),
             None => nobody(to),
         }
+    }
+
+    fn hold(&self, at: NodeId, hold: Hold) -> BoxFuture<'static, ()> {
+        let line = self.ways.get(&at).map(|way| way.urgent.clone());
+        async move {
+            if let Some(line) = line
+                && let Err(status) = line.call(HOLD, encode_hold(hold)).await
+            {
+                tracing::debug!(node = at.0, %status, "a node does not hold its effects for a cut");
+            }
+        }
+        .boxed()
     }
 
     fn time(&self, of: NodeId) -> BoxFuture<'static, Option<TimeMs>> {

@@ -60,6 +60,7 @@ const KEEP_ALIVE_LIMIT: Duration = Duration::from_secs(2);
 const BACK_OFF: Duration = Duration::from_millis(200);
 
 const HELLO: &str = "/skein.Peer/Hello";
+const HOLD: &str = "/skein.Peer/Hold";
 const JOIN: &str = "/skein.Peer/Join";
 const APPEND: &str = "/skein.Peer/Append";
 const ASK: &str = "/skein.Peer/Ask";

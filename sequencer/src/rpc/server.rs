@@ -28,10 +28,12 @@ use super::proposals::IN_FLIGHT_MAX;
 use super::raw::Raw;
 use super::together::together;
 use super::{
-    ACKNOWLEDGED, APPEND, ASK, Applicant, BEATS, CONNECTION_WINDOW_BYTES, HELLO, JOIN, KEEP_ALIVE, KEEP_ALIVE_LIMIT,
-    MESSAGE_BYTES_MAX, PROPOSALS, Places, QUESTION, Questions, SEGMENTS, STREAM_WINDOW_BYTES, TIME, Us,
+    ACKNOWLEDGED, APPEND, ASK, Applicant, BEATS, CONNECTION_WINDOW_BYTES, HELLO, HOLD, JOIN, KEEP_ALIVE,
+    KEEP_ALIVE_LIMIT, MESSAGE_BYTES_MAX, PROPOSALS, Places, QUESTION, Questions, SEGMENTS, STREAM_WINDOW_BYTES, TIME,
+    Us,
 };
 use crate::codec::catch_up::{decode_sent, encode_wants};
+use crate::codec::hold::decode_hold;
 use crate::codec::memory::{decode_question, encode_remembered};
 use crate::codec::peer::{
     Append, Ask, Beat, BeatAnswer, decode_append, decode_beats, encode_appended, encode_beat_answers, encode_time,
@@ -167,6 +169,7 @@ impl Service<http::Request<Body>> for Called {
                 ASK => grpc.unary(Asked(called, Called::asked), request).await,
                 TIME => grpc.unary(Asked(called, Called::time), request).await,
                 QUESTION => grpc.unary(Asked(called, Called::questioned), request).await,
+                HOLD => grpc.unary(Asked(called, Called::hold), request).await,
                 JOIN => grpc.unary(Joined(called), request).await,
                 HELLO => grpc.unary(Asked(called, Called::greeted), request).await,
                 _ => Status::unimplemented("nodes do not ask that of each other").into_http(),
@@ -274,6 +277,12 @@ impl Called {
 
     async fn time(self, _: Bytes) -> Result<Bytes, Status> {
         Ok(encode_time(self.clock.now()))
+    }
+
+    async fn hold(self, bytes: Bytes) -> Result<Bytes, Status> {
+        let hold = decode_hold(&bytes).ok_or_else(|| Status::invalid_argument("a hold does not decode"))?;
+        self.replicas.effect_gate().apply(hold).await;
+        Ok(Bytes::new())
     }
 
     async fn questioned(self, question: Bytes) -> Result<Bytes, Status> {

@@ -1,35 +1,43 @@
-//! One moment of all shards of a node, in segments: what exports and backups are made of.
+//! A consistent snapshot of all shards, as segments: what exports and backups are made of.
 //!
 //! ```text
-//!   acknowledgements held back     each shard: Seal         let go     each shard: its segment is published
-//!   |------------------------------|------------------------|----------|---> its set, handed out as of that Seal
+//! all nodes hold effects --> read index --> Seal every shard --> release --> segments are published --> check
+//!          ^------------------------------- the check fails, five attempts at most -----------------------'
 //! ```
 //!
-//! What always holds:
-//! - the cut is *causal*: no shard has let go of an effect that its target has not applied at its own cut. An outbox loses
-//!   effects only to acknowledgements. None is proposed from before the first Seal until after the last: one that was applied
-//!   before answers something the target had applied before its Seal;
-//! - a set that is handed out ends at its shard's Seal exactly; merges and seals go on meanwhile;
-//! - one cut is made at a time, and acknowledgements wait a bounded time for it. Nobody else waits for anything.
+//! Invariants:
+//! - The cut is causal: every effect that a shard has emitted is in its outbox or applied at its target, and no shard has applied one
+//!   that was not emitted. The check ([`causality`]) guarantees that. The hold only makes the check pass, so a node that is too old to
+//!   know it, or that does not answer, does no harm.
+//! - The cut has everything that was acknowledged before it began, whichever replica is read.
+//! - A set that is handed out ends exactly at a Seal of its shard; merges and seals go on meanwhile.
+//! - A node makes one cut at a time. Sends never wait for it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join, join_all, try_join_all};
 use logstore::SegmentSet;
-use logstore::id::ShardId;
+use logstore::id::{NodeId, ShardId};
 use tokio::sync::oneshot;
 
-use crate::runtime;
-use crate::shard::{Capacity, Sequencer, Shard};
-use crate::{Command, Error, Result};
+use crate::raft::network::Transport;
+use crate::shard::effect_gate::{EffectGate, Hold};
+use crate::shard::opening::Others;
+use crate::shard::{Sequencer, Shard};
+use crate::{Command, Error, Result, causality, runtime};
 
-/// Acknowledgements in flight are answered long before; so are Seals.
+/// Seals are answered long before.
 const LIMIT: Duration = Duration::from_secs(10);
+/// The longest wait for nodes to confirm a hold. It leaves most of the hold's two seconds for the Seals.
+const CONFIRM_WITHIN: Duration = Duration::from_millis(700);
+const ATTEMPTS: u32 = 5;
 
 /// A cut whose segments may not be published yet.
 pub struct Cut {
-    shards: Vec<(ShardId, Sealed)>,
+    cutter: Arc<Cutter>,
+    every_shard: bool,
+    shards: Vec<Sealed>,
 }
 
 /// The segments of one shard's cut.
@@ -37,46 +45,115 @@ enum Sealed {
     /// Nothing has been applied since they were published.
     Now(Arc<SegmentSet>),
     /// As soon as the generation is published.
-    Soon(oneshot::Receiver<Arc<SegmentSet>>),
+    Soon(ShardId, oneshot::Receiver<Arc<SegmentSet>>),
+}
+
+/// Makes the cuts of one node.
+pub(super) struct Cutter {
+    node: NodeId,
+    shards: Vec<Arc<Shard>>,
+    gate: Arc<EffectGate>,
+    peers: Vec<NodeId>,
+    transport: Option<Arc<dyn Transport>>,
+    one_at_a_time: tokio::sync::Mutex<()>,
 }
 
 impl Sequencer {
-    /// Cuts all shards here at one causal moment. Returns when every shard has its Seal; see [`Cut::sealed`]. With `every_shard` those in
+    /// Cuts all shards at one causal moment. Returns when every shard has its Seal; see [`Cut::sealed`]. With `every_shard` those in
     /// which nothing was applied since their last one get another: so the time of each one's last entry is that of the cut.
     pub async fn cut(&self, every_shard: bool) -> Result<Cut> {
-        let _one_at_a_time = self.cutting.lock().await;
-        let held = runtime::within(LIMIT, self.acks.clone().write_owned()).await;
-        let held = held.ok_or_else(|| timeout(self.shards()[0].id(), "finish what is acknowledged"))?;
-        let cut = join_all(self.shards().iter().map(|shard| cut_one(shard, every_shard))).await;
-        drop(held);
-        Ok(Cut { shards: cut.into_iter().collect::<Result<_>>()? })
+        let shards = self.cutter.seal_all(every_shard).await?;
+        Ok(Cut { cutter: self.cutter.clone(), every_shard, shards })
     }
 }
 
 impl Cut {
-    /// Waits until the segments of all shards are durable. Holding them keeps their files.
+    /// Waits until the segments of all shards are durable and checks them; cuts again if they are not causal. Holding the sets keeps
+    /// their files.
     pub async fn sealed(self) -> Result<Vec<Arc<SegmentSet>>> {
-        let mut sets = Vec::with_capacity(self.shards.len());
-        for (shard, sealed) in self.shards {
-            sets.push(match sealed {
-                Sealed::Now(set) => set,
-                Sealed::Soon(published) => {
-                    published.await.map_err(|_| Error::Refused { shard, why: Capacity::NotLeading })?
-                }
-            });
+        let Cut { cutter, every_shard, mut shards } = self;
+        let mut attempts = 1;
+        loop {
+            let why = match checked(shards).await? {
+                Ok(sets) => return Ok(sets),
+                Err(why) => why,
+            };
+            if attempts == ATTEMPTS {
+                return Err(Error::NoCausalCut { attempts, why });
+            }
+            tracing::info!(attempts, why, "a cut is not consistent; making another");
+            attempts += 1;
+            shards = cutter.seal_all(every_shard).await?;
         }
-        Ok(sets)
+    }
+
+    /// Whether this attempt passes the check.
+    #[cfg(test)]
+    pub(super) async fn passes(self) -> Result<bool> {
+        Ok(checked(self.shards).await?.is_ok())
     }
 }
 
-async fn cut_one(shard: &Shard, in_any_case: bool) -> Result<(ShardId, Sealed)> {
+impl Cutter {
+    pub(super) fn new(node: NodeId, shards: Vec<Arc<Shard>>, others: &Others) -> Cutter {
+        let peers = others.voters.iter().copied().filter(|voter| *voter != node).collect();
+        let (gate, transport) = (others.replicas.effect_gate().clone(), others.transport.clone());
+        Cutter { node, shards, gate, peers, transport, one_at_a_time: tokio::sync::Mutex::default() }
+    }
+
+    /// One attempt, up to the Seals.
+    async fn seal_all(&self, every_shard: bool) -> Result<Vec<Sealed>> {
+        let _one_at_a_time = self.one_at_a_time.lock().await;
+        // A replica that lags catches up first, so that it does not use up the hold.
+        self.catch_up().await?;
+        self.ask_all(Hold::Begin(self.node)).await;
+        let sealed = async {
+            self.catch_up().await?;
+            try_join_all(self.shards.iter().map(|shard| seal(shard, every_shard))).await
+        };
+        let sealed = sealed.await;
+        self.ask_all(Hold::End(self.node)).await;
+        sealed
+    }
+
+    /// Brings every replica here up to a read index.
+    async fn catch_up(&self) -> Result<()> {
+        try_join_all(self.shards.iter().map(|shard| shard.fresh())).await.map(drop)
+    }
+
+    async fn ask_all(&self, hold: Hold) {
+        let peers = self.peers.iter().filter_map(|peer| Some(self.transport.as_ref()?.hold(*peer, hold)));
+        let peers = join_all(peers);
+        runtime::within(CONFIRM_WITHIN, join(self.gate.apply(hold), peers)).await;
+    }
+}
+
+/// The segments of an attempt, or why another attempt is needed.
+async fn checked(shards: Vec<Sealed>) -> Result<std::result::Result<Vec<Arc<SegmentSet>>, String>> {
+    let mut sets = Vec::with_capacity(shards.len());
+    for sealed in shards {
+        sets.push(match sealed {
+            Sealed::Now(set) => set,
+            Sealed::Soon(shard, published) => match published.await {
+                Ok(set) => set,
+                Err(_) => return Ok(Err(format!("shard {shard} stopped, or was replaced by its leader's segments"))),
+            },
+        });
+    }
+    let check = move || causality::check(&sets).map(|mismatches| (sets, mismatches));
+    let checked = runtime::blocking(check).await.map_err(|source| Error::Thread { what: "cut", source })?;
+    let (sets, mismatches) = checked?;
+    Ok(mismatches.first().map_or(Ok(sets), |mismatch| Err(mismatch.to_string())))
+}
+
+async fn seal(shard: &Shard, in_any_case: bool) -> Result<Sealed> {
     let sealed = look(shard, in_any_case);
-    if matches!(sealed, Sealed::Soon(_)) {
+    if matches!(sealed, Sealed::Soon(..)) {
         let done = runtime::within(LIMIT, shard.execute(Command::Seal)).await;
-        let done = done.ok_or_else(|| timeout(shard.id(), "seal"))?;
+        let done = done.ok_or(Error::Timeout { shard: shard.id(), what: "seal", ms: LIMIT.as_millis() as u64 })?;
         done.map_err(|why| Error::Refused { shard: shard.id(), why })?;
     }
-    Ok((shard.id(), sealed))
+    Ok(sealed)
 }
 
 /// Registered before the Seal is proposed: whoever proposes it, the generation of this moment ends after this moment.
@@ -87,9 +164,5 @@ fn look(shard: &Shard, in_any_case: bool) -> Sealed {
     if upto == Some(state.applied()) && !in_any_case {
         return Sealed::Now(set.clone());
     }
-    Sealed::Soon(shard.core.sealing().hand_out_at(state.generation()))
-}
-
-fn timeout(shard: ShardId, what: &'static str) -> Error {
-    Error::Timeout { shard, what, ms: LIMIT.as_millis() as u64 }
+    Sealed::Soon(shard.id(), shard.core.sealing().hand_out_at(state.generation()))
 }

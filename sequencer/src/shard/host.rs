@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use logstore::id::{Bucket, ConversationId, HistoryId, MediaId, ShardId};
+use logstore::id::{Bucket, ConversationId, HistoryId, MediaId, NodeId, ShardId};
 use logstore::{Journal, JournalDamage};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
@@ -18,10 +18,11 @@ use crate::raft::network::Transport;
 use crate::raft::ticker::Ticker;
 use crate::rpc::{Answering, Peering, Places, Questions, Tonic, Us};
 use crate::runtime::{self, Task};
+use crate::shard::cut::Cutter;
 use crate::shard::nodes::Nodes;
 use crate::shard::opening::{Opening, Others};
 use crate::shard::replicas::Replicas;
-use crate::shard::{SequencerOptions, Shard, Startup, around, outbox};
+use crate::shard::{SequencerOptions, Shard, Startup, around};
 use crate::{Clock, Result, SystemClock};
 
 /// A node that stops waits so long until others lead what it led. Otherwise they elect when it is gone, which takes them as long.
@@ -35,10 +36,7 @@ pub struct Sequencer {
     pub(super) history: HistoryId,
     pub(super) clock: Arc<ClockAmong>,
     pub(super) running: Mutex<Running>,
-    /// Read while an acknowledgement of effects is proposed, written while a cut is made.
-    pub(super) acks: outbox::Acks,
-    /// One cut at a time.
-    pub(super) cutting: tokio::sync::Mutex<()>,
+    pub(super) cutter: Arc<Cutter>,
     /// What is damaged of the log they share, if the node reads around damage.
     pub(super) damage: Option<Vec<String>>,
 }
@@ -168,10 +166,10 @@ impl Sequencer {
         history: HistoryId,
         damage: Vec<String>,
     ) -> Sequencer {
-        let (running, acks, cutting) =
-            (Mutex::new(Running::default()), outbox::Acks::default(), tokio::sync::Mutex::default());
+        let running = Mutex::new(Running::default());
+        let cutter = Arc::new(Cutter::new(NodeId(0), shards.clone(), &Others::alone()));
         let clock = ClockAmong::new(Arc::new(SystemClock));
-        Sequencer { shards, table, history, clock, running, acks, cutting, damage: Some(damage) }
+        Sequencer { shards, table, history, clock, running, cutter, damage: Some(damage) }
     }
 
     /// Whether they are read around damage, and take nothing new.

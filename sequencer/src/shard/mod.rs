@@ -5,6 +5,7 @@ mod around;
 mod compact;
 pub(crate) mod core;
 mod cut;
+mod effect_gate;
 mod elsewhere;
 mod expired;
 mod forward;
@@ -31,6 +32,8 @@ mod simulated_behind;
 #[cfg(test)]
 mod simulated_clocks;
 #[cfg(test)]
+mod simulated_cuts;
+#[cfg(test)]
 mod simulated_effects;
 #[cfg(test)]
 mod simulated_stops;
@@ -50,6 +53,7 @@ use crate::{Command, Outcome};
 
 pub use compact::CompactPlan;
 pub use cut::Cut;
+pub(crate) use effect_gate::Hold;
 pub use handle::Shard;
 pub use host::Sequencer;
 #[cfg(test)]

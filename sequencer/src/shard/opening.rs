@@ -19,6 +19,7 @@ use crate::raft::owed;
 use crate::raft::ticker::Ticker;
 use crate::runtime;
 use crate::shard::core::{CoreOptions, ShardCore};
+use crate::shard::cut::Cutter;
 use crate::shard::forward::{self, Forward, Leader};
 use crate::shard::host::Running;
 use crate::shard::outbox::{self, LocalCarrier};
@@ -131,22 +132,23 @@ impl Opening {
             plan.initialize(shard).await?;
         }
         let history = self.begin_history(plan.history(), &shards).await?;
-        let acks = outbox::Acks::default();
-        self.run_beside(&shards, &acks, &mut running);
+        self.run_beside(&shards, &mut running);
+        let cutter = Arc::new(Cutter::new(self.options.node, shards.clone(), &self.others));
         (running.ticker, running.asking) = (Some(self.ticker), self.asking);
         let table = bucket_table(&shards)?;
-        let (running, cutting) = (Mutex::new(running), tokio::sync::Mutex::default());
-        Ok(Sequencer { shards, table, history, clock: self.clock, running, acks, cutting, damage: None })
+        let running = Mutex::new(running);
+        Ok(Sequencer { shards, table, history, clock: self.clock, running, cutter, damage: None })
     }
 
     /// What each shard does by itself.
-    fn run_beside(&self, shards: &[Arc<Shard>], acks: &outbox::Acks, running: &mut Running) {
+    fn run_beside(&self, shards: &[Arc<Shard>], running: &mut Running) {
         let carrier = Arc::new(LocalCarrier::default());
         carrier.connect(shards.to_vec());
+        let gate = self.others.replicas.effect_gate();
         let when = SealWhen { bytes: self.options.seal_bytes, age_ms: self.options.seal_age.as_millis() as u64 };
         let sealing = SealingOptions { turns: Turns::new(), bytes_per_second: self.options.seal_bytes_per_second };
         for shard in shards {
-            running.others.push(runtime::spawn(outbox::pump(shard.clone(), carrier.clone(), acks.clone())));
+            running.others.push(runtime::spawn(outbox::pump(shard.clone(), carrier.clone(), gate.clone())));
             running.others.push(runtime::spawn(sealing::propose_seals(shard.clone(), when)));
             running.others.push(runtime::spawn(sealing::run(shard.clone(), sealing.clone())));
             running.others.push(runtime::spawn(sealing::propose_merges(shard.clone(), shard.merge_when.clone())));

@@ -14,6 +14,7 @@ use hashbrown::HashSet;
 use logstore::id::ShardId;
 
 use crate::runtime;
+use crate::shard::effect_gate::EffectGate;
 use crate::shard::{Capacity, Shard};
 use crate::{Command, Outcome};
 
@@ -70,18 +71,15 @@ impl EffectCarrier for LocalCarrier {
     }
 }
 
-/// Held to be read while an acknowledgement is proposed and applied, and to be written by whoever needs that none is.
-pub(crate) type Acks = Arc<tokio::sync::RwLock<()>>;
-
 /// Pumps one shard's outbox until the shard stops.
-pub(crate) async fn pump(shard: Arc<Shard>, carrier: Arc<dyn EffectCarrier>, acks: Acks) {
+pub(crate) async fn pump(shard: Arc<Shard>, carrier: Arc<dyn EffectCarrier>, gate: Arc<EffectGate>) {
     let mut under_way = HashSet::new();
     let mut pairs = FuturesUnordered::new();
     while !shard.core.is_stopped() {
         if shard.leads() {
             let targets = shard.read(|state, _| state.outbox_targets());
             for to in targets.into_iter().filter(|to| under_way.insert(*to)) {
-                pairs.push(empty(shard.clone(), carrier.clone(), acks.clone(), to));
+                pairs.push(empty(shard.clone(), carrier.clone(), gate.clone(), to));
             }
         }
         // In this order, not in one drawn by lot: a simulation does the same again. What is under way is first, for nothing else
@@ -98,10 +96,10 @@ pub(crate) async fn pump(shard: Arc<Shard>, carrier: Arc<dyn EffectCarrier>, ack
 }
 
 /// Carries everything that waits for `to`.
-async fn empty(shard: Arc<Shard>, carrier: Arc<dyn EffectCarrier>, acks: Acks, to: ShardId) -> ShardId {
+async fn empty(shard: Arc<Shard>, carrier: Arc<dyn EffectCarrier>, gate: Arc<EffectGate>, to: ShardId) -> ShardId {
     let mut wait = BACK_OFF_FIRST;
     while !shard.core.is_stopped() && shard.leads() {
-        match step(&shard, &*carrier, &acks, to).await {
+        match step(&shard, &*carrier, &gate, to).await {
             Ok(true) => wait = BACK_OFF_FIRST,
             Ok(false) => break,
             Err(stuck) => {
@@ -115,7 +113,7 @@ async fn empty(shard: Arc<Shard>, carrier: Arc<dyn EffectCarrier>, acks: Acks, t
 }
 
 /// Carries one command of effects and has it acknowledged; whether there was any.
-async fn step(shard: &Shard, carrier: &dyn EffectCarrier, acks: &Acks, to: ShardId) -> Result<bool, Stuck> {
+async fn step(shard: &Shard, carrier: &dyn EffectCarrier, gate: &EffectGate, to: ShardId) -> Result<bool, Stuck> {
     let Some((incarnation, first, effects)) = shard.read(|state, _| state.outbox(to, EFFECTS_MAX)) else {
         return Ok(false);
     };
@@ -123,12 +121,12 @@ async fn step(shard: &Shard, carrier: &dyn EffectCarrier, acks: &Acks, to: Shard
         return Ok(false);
     }
     let from = shard.id();
+    let _in_flight = gate.enter().await;
     let upto = carrier.carry(to, Command::Effects { from, incarnation, first, effects }).await?;
     if upto < first {
         // Nothing of it was applied: acknowledging that would only come back here at once.
         return Err(Stuck::Outcome(Outcome::Effects { last: upto }));
     }
-    let _not_in_a_cut = acks.read().await;
     match shard.execute(Command::AckEffects { to, incarnation, upto }).await {
         Ok(Outcome::Refused(why)) => Err(Stuck::Outcome(Outcome::Refused(why))),
         Ok(_) => Ok(true),

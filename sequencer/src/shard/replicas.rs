@@ -16,6 +16,7 @@ use parking_lot::RwLock;
 use crate::raft::group::Group;
 use crate::raft::memory::Remembered;
 use crate::raft::owed::{last_of, term_of};
+use crate::shard::effect_gate::EffectGate;
 use crate::shard::forward::Leader;
 
 /// All of them, by shard. Cheap to clone.
@@ -24,6 +25,7 @@ pub(crate) struct Replicas {
     by_shard: Arc<RwLock<HashMap<ShardId, Replica>>>,
     /// Where their logs are; `None` of a node that is alone.
     journal: Option<Journal>,
+    effect_gate: Arc<EffectGate>,
 }
 
 struct Replica {
@@ -36,6 +38,11 @@ impl Replicas {
     /// Those of a node among others, none of which runs yet.
     pub(crate) fn over(journal: Journal) -> Replicas {
         Replicas { journal: Some(journal), ..Replicas::default() }
+    }
+
+    /// The gate that the effects of all of them pass.
+    pub(crate) fn effect_gate(&self) -> &Arc<EffectGate> {
+        &self.effect_gate
     }
 
     /// A replica's group runs.

@@ -191,6 +191,11 @@ impl ShardState {
         Ok(Outcome::Done)
     }
 
+    /// Overwrites an inbox outside the log. Only for a restore, before any node runs the shard.
+    pub(crate) fn reset_inbox(&mut self, from: ShardId, row: InboxRow) {
+        self.inboxes.insert(from, row);
+    }
+
     fn effect(&mut self, effect: Effect, out: &mut Applied) {
         match effect {
             Effect::CreateAccount { user, name, look, seed } => self.create_account(user, name, look, seed, out),

@@ -24,7 +24,7 @@ use crate::raft::memory::Remembered;
 use crate::raft::network::{Answer, Appended, Appends, Replica, RpcError, Transport, unreachable};
 use crate::raft::types::TypeConfig;
 use crate::runtime::{self, Machine, Simulation};
-use crate::shard::Replicas;
+use crate::shard::{Hold, Replicas};
 use crate::{Clock, Command};
 
 /// Appends on their way to one replica.
@@ -36,6 +36,8 @@ pub(crate) struct Net {
     lives: Mutex<BTreeMap<NodeId, Life>>,
     /// Ways on which nothing passes.
     pub(crate) cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
+    /// Nodes that do not know the request to hold effects, like those of the first release.
+    pub(crate) without_holds: Mutex<BTreeSet<NodeId>>,
 }
 
 /// A node from power on until power off.
@@ -250,6 +252,19 @@ impl Transport for Wires {
             answered.await.unwrap_or_else(|_| Err(unreachable(to, "its answer is lost")))
         }
         .boxed()
+    }
+
+    fn hold(&self, at: NodeId, hold: Hold) -> BoxFuture<'static, ()> {
+        let (wires, to) = (self.clone(), Replica { node: at, shard: ShardId(0) });
+        let held = async move {
+            wires.net.pass(wires.from, to).await?;
+            let replicas = wires.net.replicas(to)?;
+            if !wires.net.without_holds.lock().contains(&at) {
+                replicas.effect_gate().apply(hold).await;
+            }
+            wires.back(to).await
+        };
+        held.map(drop).boxed()
     }
 
     fn time(&self, of: NodeId) -> BoxFuture<'static, Option<TimeMs>> {

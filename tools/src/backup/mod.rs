@@ -180,8 +180,7 @@ pub fn save(
     let mut saves = store.saves()?;
     let number = saves.last().map_or(0, |save| save.save) + 1;
     let runtime = export::runtime()?;
-    let remote = export::open(admin, globals, runtime.handle(), points == Points::Between, limit)?;
-    let sets = export::sets(&remote, &remote.disk())?;
+    let (remote, sets) = export::cut(admin, globals, runtime.handle(), points == Points::Between, limit)?;
     let made = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
     let mut save = Save::new(number, made, remote.exported().history, remote.exported().dev, &sets);
     let before = saves.last().filter(|before| points == Points::Between && before.history == save.history);

@@ -23,6 +23,7 @@ use logstore::id::{NodeId, TimeMs};
 use logstore::io::{Disk, private};
 use logstore::segment::BlockCache;
 use logstore::{Manifest, SegmentSet};
+use sequencer::causality;
 use sequencer::erased_again::{self, Erased};
 use sequencer::founding::{self, Planted};
 use serde::Serialize;
@@ -156,11 +157,30 @@ fn make(
     let dir = NewDataDir::begin(data_dir, &owner)?;
     warn_if_exposed(data_dir);
     let disk = logstore::io::real(dir.path());
-    let laid_out = lay_out(&Place { disk: &disk, path: dir.path() })?;
+    let mut laid_out = lay_out(&Place { disk: &disk, path: dir.path() })?;
+    repair_cut(&disk, &mut laid_out.planted)?;
     sync_dir(&dir.path().join("segments"))?;
     plant(&disk, NODE, &laid_out.planted)?;
     let identity = dir.finish(save.dev, &now, Some(save.history_id()?))?;
     Ok((format!("{:032x}", identity.history.0), laid_out))
+}
+
+/// Repairs shards that are not a causal cut, as a cluster's saves by the first release may be, and warns about it. Unrepaired, they
+/// would refuse or drop each other's effects from now on.
+fn repair_cut(disk: &Arc<dyn Disk>, planted: &mut [Planted]) -> anyhow::Result<()> {
+    let cache = Arc::new(BlockCache::new(1 << 20));
+    let open = |one: &Planted| SegmentSet::open(disk, one.shard, &cache).map(Arc::new);
+    let mismatches = causality::check(&planted.iter().map(open).collect::<Result<Vec<_>, _>>()?)?;
+    let Some(first) = mismatches.first() else { return Ok(()) };
+    for repaired in causality::repair(disk, &mismatches)? {
+        planted.iter_mut().filter(|one| one.shard == repaired.shard).for_each(|one| *one = repaired);
+    }
+    let updates: u64 = mismatches.iter().map(|one| one.applied.abs_diff(one.expected.last)).sum();
+    eprintln!(
+        "skein: warning: this save is not a consistent cut (for example, {first}). The node will serve, but up to {updates} \
+         registrations, friend requests, blocks or invitations of that moment may be half done; another save may not have this problem"
+    );
+    Ok(())
 }
 
 /// Lays out the shards of a save, each without what is to be erased of it.

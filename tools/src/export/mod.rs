@@ -16,6 +16,7 @@ use logstore::SegmentSet;
 use logstore::id::ConversationId;
 use logstore::io::{Disk, private};
 use logstore::segment::BlockCache;
+use sequencer::causality;
 use serde::Serialize;
 
 use crate::admin::{AdminArgs, connect_with};
@@ -32,6 +33,9 @@ pub use remote::Remote;
 
 /// Scans go past it; look-ups are few.
 const CACHE_BYTES: u64 = 8 << 20;
+
+/// Cuts asked of a node that does not check them itself.
+const CUT_ATTEMPTS: u32 = 5;
 
 /// Arguments.
 #[derive(ClapArgs)]
@@ -126,9 +130,7 @@ fn native(args: Args, globals: &Globals) -> Outcome {
 fn jsonl(args: Args, globals: &Globals) -> Outcome {
     let mut printer = Printer::new(globals);
     let runtime = runtime()?;
-    let remote = open(&args.admin, globals, runtime.handle(), false, args.timeout)?;
-    let disk = remote.disk();
-    let sets = sets(&remote, &disk)?;
+    let (remote, sets) = cut(&args.admin, globals, runtime.handle(), false, args.timeout)?;
     let selection = match args.conversations.is_empty() {
         true => Selection::All,
         false => Selection::Some(args.conversations.iter().copied().collect::<HashSet<_>>()),
@@ -159,8 +161,32 @@ pub fn runtime() -> io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()
 }
 
-/// Cuts a running node's shards; `every_shard`: also those in which nothing has happened get a Seal.
-pub fn open(
+/// Cuts a running node's shards and opens their segments; `every_shard`: also those in which nothing has happened get a Seal.
+///
+/// The cut is checked here as well, because nodes of the first release hand it out unchecked.
+pub fn cut(
+    admin: &AdminArgs,
+    globals: &Globals,
+    runtime: &tokio::runtime::Handle,
+    every_shard: bool,
+    limit: Duration,
+) -> Result<(Arc<Remote>, Vec<Arc<SegmentSet>>), Failure> {
+    let mut why = String::new();
+    for _ in 0..CUT_ATTEMPTS {
+        let remote = open(admin, globals, runtime, every_shard, limit)?;
+        let sets = sets(&remote, &remote.disk())?;
+        match causality::check(&sets).context("cannot check the cut")?.first() {
+            Some(mismatch) => why = mismatch.to_string(),
+            None => return Ok((remote, sets)),
+        }
+    }
+    Err(anyhow!(
+        "the node made no consistent cut in {CUT_ATTEMPTS} attempts ({why}); upgrade it, or try again under less load"
+    )
+    .into())
+}
+
+fn open(
     admin: &AdminArgs,
     globals: &Globals,
     runtime: &tokio::runtime::Handle,
@@ -175,7 +201,7 @@ pub fn open(
 }
 
 /// The segments of all shards of a cut.
-pub fn sets(remote: &Remote, disk: &Arc<dyn Disk>) -> Result<Vec<Arc<SegmentSet>>, Failure> {
+fn sets(remote: &Remote, disk: &Arc<dyn Disk>) -> Result<Vec<Arc<SegmentSet>>, Failure> {
     let cache = Arc::new(BlockCache::new(CACHE_BYTES));
     let open = |at: &gateway::client::ExportShard| Ok(Arc::new(SegmentSet::open(disk, at.shard, &cache)?));
     remote.exported().shards.iter().map(open).collect()

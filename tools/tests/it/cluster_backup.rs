@@ -93,3 +93,49 @@ fn a_restored_node_serves_the_media_that_other_nodes_of_the_cluster_had() {
     restored.house.run(&["media", "get", media["media"].as_str().unwrap(), "--out", out.to_str().unwrap()]).done();
     assert_eq!(std::fs::read_to_string(out).unwrap(), "quack");
 }
+
+/// Imports accounts named `prefix`0, `prefix`1, ...: each takes an effect to its home shard and one back.
+fn import_users(house: &House, prefix: &str) -> Vec<String> {
+    let names: Vec<_> = (0..40).map(|number| format!("{prefix}{number}")).collect();
+    let file = house.path("users.jsonl");
+    std::fs::write(&file, names.iter().map(|name| format!("{{\"name\": \"{name}\"}}\n")).collect::<String>()).unwrap();
+    house.admin(&["user", "import", file.to_str().unwrap()]);
+    names
+}
+
+/// Writes save 3 with the even shards of save 1 and the odd ones of save 2, as a lagging node of the first release could have.
+fn mix_saves(backups: &std::path::Path) {
+    let path = |number: u64| backups.join(format!("saves/{number:010}.save"));
+    let read = |number| -> Value {
+        serde_json::from_str(std::fs::read_to_string(path(number)).unwrap().lines().next().unwrap()).unwrap()
+    };
+    let (mut mixed, later) = (read(1), read(2));
+    mixed["save"] = 3.into();
+    for shard in [1, 3] {
+        mixed["shards"][shard] = later["shards"][shard].clone();
+        mixed["shards"][shard]["entries"] = Value::Null;
+    }
+    let line = format!("{mixed}\n");
+    std::fs::write(path(3), format!("{line}blake3 {}\n", blake3::hash(line.as_bytes()).to_hex())).unwrap();
+}
+
+#[test]
+fn an_old_save_that_is_no_causal_cut_restores_with_a_warning_to_a_node_whose_shards_work_together() {
+    let house = House::new();
+    let backups = house.path("backups");
+    house.save(&backups);
+    import_users(&house, "between");
+    house.save(&backups);
+    mix_saves(&backups);
+    let restore = |save: &str, data: &str| {
+        let (backups, data) = (backups.to_str().unwrap(), house.path(data));
+        house.run(&["backup", "restore", backups, "--save", save, "--data-dir", data.to_str().unwrap()]).done()
+    };
+    assert!(!restore("2", "consistent").complaint().contains("warning"));
+    assert!(restore("3", "mixed").complaint().contains("this save is not a consistent cut"));
+
+    let restored = Restored::from(backups.to_str().unwrap(), &["--save", "3"]);
+    for name in import_users(&restored.house, "after").iter().step_by(4) {
+        restored.house.mint(name);
+    }
+}

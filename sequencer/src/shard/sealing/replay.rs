@@ -17,7 +17,7 @@ use crate::raft::checkpoint::{Checkpoint, Membership};
 use crate::raft::membership::decode_membership;
 use crate::raft::types::{log_id_of, raft_log_id_of};
 use crate::shard::core::{CoreOptions, ShardCore};
-use crate::state::ShardState;
+use crate::state::{InboxRow, ShardState};
 use crate::{BatchBuilder, Command, Error, Result};
 
 /// Nobody else reads meanwhile.
@@ -79,6 +79,13 @@ impl Replica {
         }
         self.core.skip(index);
         Ok(())
+    }
+
+    /// Overwrites inboxes, as if a blank entry had done so: the next Seal stores them.
+    pub(crate) fn reset_inboxes(&mut self, inboxes: &[(ShardId, InboxRow)]) -> Result<()> {
+        self.core.with_state(|state| inboxes.iter().for_each(|(from, row)| state.reset_inbox(*from, *row)));
+        let id = LogId { index: self.last.index.next(), ..self.last };
+        self.apply(&Entry { id, kind: EntryKind::Blank, payload: Bytes::new() })
     }
 
     /// Ends what is not sealed with a Seal of its own, which changes no time; states the last entry there is then.
