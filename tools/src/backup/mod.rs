@@ -101,6 +101,8 @@ pub struct Saved {
     points: Option<points::Range>,
     /// Why it adds none, although there is a save before it.
     no_points: Option<String>,
+    /// Keeps other saves out of the directory.
+    _lock: std::fs::File,
 }
 
 /// A save, for people.
@@ -176,6 +178,7 @@ pub fn save(
     globals: &Globals,
 ) -> Result<Saved, Failure> {
     store.create()?;
+    let lock = store.lock()?;
     crate::output::warn_if_exposed(store.root());
     let mut saves = store.saves()?;
     let number = saves.last().map_or(0, |save| save.save) + 1;
@@ -193,7 +196,7 @@ pub fn save(
         Some(Between::Missing(why)) => Some(format!("{why}; see journal.keep_for_backups")),
         Some(Between::Kept) | None => None,
     };
-    Ok(Saved { save, fetched, points: points::added(&saves), no_points })
+    Ok(Saved { save, fetched, points: points::added(&saves), no_points, _lock: lock })
 }
 
 /// What a save holds.

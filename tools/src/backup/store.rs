@@ -11,7 +11,7 @@
 //! What always holds: a save has its name only once every file it lists is there, verified and synced; a file that has its name is
 //! never written again. So what an interrupted save leaves harms no other; entries of a save that is not there are nobody's.
 
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -110,6 +110,19 @@ impl Store {
         }
         private::create_dir_all(&saves).with_context(|| format!("cannot create {}", saves.display()))?;
         sync_dir(&self.root)
+    }
+
+    /// Keeps other saves and exports out until the result is dropped: two at once would take the same number and the same drafts.
+    pub fn lock(&self) -> anyhow::Result<File> {
+        let saves = self.root.join(SAVES);
+        let dir = File::open(&saves).with_context(|| format!("cannot open {}", saves.display()))?;
+        match dir.try_lock() {
+            Err(TryLockError::WouldBlock) => {
+                bail!("another save into {} is running; wait for it to end", self.root.display())
+            }
+            // Some network file systems cannot lock a directory; a backup is better than none.
+            Ok(()) | Err(TryLockError::Error(_)) => Ok(dir),
+        }
     }
 
     /// All saves, oldest first; each is whole, or an error that names it.

@@ -296,3 +296,16 @@ fn a_save_of_the_first_format_is_read_and_later_ones_go_on_from_it() {
     assert_eq!(restored.export("restored.jsonl"), lines);
     assert_eq!(house.restore(&backups, &[]).1["save"], 2);
 }
+
+#[test]
+fn a_second_save_into_the_same_directory_is_refused_while_the_first_runs() {
+    let house = House::new();
+    let (backups, data) = (house.path("backups"), house.data());
+    house.save(&backups);
+    let running = std::fs::File::open(backups.join("saves")).unwrap();
+    running.lock().unwrap();
+    let refused = house.run(&["backup", "save", backups.to_str().unwrap(), "--data-dir", data.to_str().unwrap()]);
+    assert!(refused.ended_with(1).complaint().contains("another save into"));
+    drop(running);
+    assert_eq!(house.save(&backups)["save"], 2);
+}
