@@ -45,8 +45,8 @@ enum Command {
     #[command(after_help = "Examples:\n  skein backup restore ./backups --data-dir ./restored\n  \
         skein backup restore ./backups --data-dir ./restored --at 2026-11-23T12:00:00Z\n\n\
         With --at every shard's log comes back up to its last entry that is not later; `skein backup status` tells from when\n\
-        to when that can be. The directory must be empty or not there. The cluster's history is a new one: clients that were told more than was\n\
-        saved forget it. Keys are not saved: make new ones with `skein config init-keys`, or put the old ones there.")]
+        to when that can be. The directory must be empty or not there. The result is a single node, also from a cluster's backup. It has\n\
+        a new history: clients discard what they received after the save. Keys are not saved: make new ones with `skein config init-keys`, or put the old ones there.")]
     Restore(restore::Args),
     /// List saves, and which points in time they can be brought to; with --deep every byte of them is verified
     #[command(
