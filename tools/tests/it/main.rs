@@ -28,6 +28,7 @@ mod permissions;
 mod personal;
 mod points;
 mod read_around;
+mod released_data;
 mod removal;
 mod roles;
 mod server;

@@ -1,0 +1,125 @@
+"""Runs a `skein` binary: its commands, and a node or a three-node cluster on loopback."""
+
+import json
+import os
+import socket
+import subprocess
+import time
+import urllib.request
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+Json = dict[str, Any]
+
+# Small files, early merges, and log entries kept for point-in-time restore.
+SETTINGS = [
+    "shards=2",
+    "journal.file_bytes=1MiB",
+    "journal.block_bytes_max=256KiB",
+    "journal.keep_for_backups=true",
+    "sequencer.merge_inputs=2",
+]
+# Commands of these operations are sent without the admin key.
+ANONYMOUS = {"account.register", "account.login", "account.refresh", "bot.login"}
+
+
+class Skein:
+    """The commands of one binary, addressed to one server."""
+
+    def __init__(self, binary: Path, home: Path, data_dir: Path) -> None:
+        self.binary, self.home, self.data_dir = str(binary), home, str(data_dir)
+        self.server = "127.0.0.1:0"
+
+    def run(self, *args: str, token: str | None = None, codes: tuple[int, ...] = (0,)) -> str:
+        environment = {"PATH": os.environ["PATH"], "XDG_CONFIG_HOME": str(self.home), "SKEIN_SERVER": self.server}
+        if token:
+            environment["SKEIN_TOKEN"] = token
+        done = subprocess.run([self.binary, *args], env=environment, capture_output=True, text=True, timeout=300)
+        if done.returncode not in codes:
+            raise RuntimeError(f"skein {' '.join(args)} exited with {done.returncode}: {done.stdout}{done.stderr}")
+        return done.stdout
+
+    def admin(self, *args: str) -> str:
+        return self.run(*args, "--data-dir", self.data_dir)
+
+    def call(self, operation: str, request: Json, token: str | None = None, may_be_refused: bool = False) -> Json:
+        """Without a token, as the administrator."""
+        key = [] if token or operation in ANONYMOUS else ["--data-dir", self.data_dir]
+        codes = (0, 3) if may_be_refused else (0,)
+        answer: Json = json.loads(self.run("call", operation, json.dumps(request), *key, token=token, codes=codes))
+        return answer
+
+
+class Server:
+    """One node in `skein.data_dir`, or three nodes below it in the layout of `skein dev cluster`."""
+
+    def __init__(self, skein: Skein, nodes: int, dev: bool = True) -> None:
+        self.skein, self.nodes = skein, nodes
+        self.mode = ["--dev"] if dev else ["--config", os.devnull]
+        self.processes: list[subprocess.Popen[bytes]] = []
+        if not dev:
+            skein.admin("config", "init-keys")
+        if nodes > 1:
+            self.create_cluster()
+
+    def create_cluster(self) -> None:
+        """Keeps only the identities and keys, because `dev cluster` starts its nodes with large journal files."""
+        self.skein.admin("dev", "cluster", "-n", str(self.nodes), "--shards", "2", "--plain", "--exit", *self.ports())
+        for path in sorted(Path(self.skein.data_dir).glob("node-?/**/*"), reverse=True):
+            if path.is_dir():
+                path.rmdir()
+            elif path.suffix != ".toml":
+                path.unlink()
+
+    def ports(self) -> list[str]:
+        has_base_port = "--base-port" in self.skein.run("dev", "cluster", "--help")
+        return ["--base-port", "22400"] if has_base_port else []
+
+    def start(self) -> None:
+        addresses = [(free_address(), free_address()) for _ in range(self.nodes)]
+        for number, (listen, http) in enumerate(addresses, 1):
+            command = [self.skein.binary, "server", *self.mode, "--listen", listen, "--http", http, *self.flags(number)]
+            with (self.skein.home / f"node-{number}.log").open("ab") as log:
+                self.processes.append(subprocess.Popen(command, stdout=log, stderr=log))
+        wait_until(lambda: all(is_ready(http) for _, http in addresses), "the nodes to be ready")
+        self.skein.server = addresses[0][0]
+
+    def flags(self, number: int) -> list[str]:
+        root, settings = Path(self.skein.data_dir), list(SETTINGS)
+        data_dir = root if self.nodes == 1 else root / f"node-{number}"
+        if self.nodes > 1:
+            lines = (data_dir / "cluster.toml").read_text().splitlines()
+            address = [line.split('"')[1] for line in lines if line.startswith("address")][number - 1]
+            settings += [f"auth.{key}_key_file={root}/keys/{key}.pem" for key in ["token", "admin"]]
+            settings.append(f"cluster.listen={address}")
+        return ["--data-dir", str(data_dir), *(word for setting in settings for word in ["--set", setting])]
+
+    def kill(self) -> None:
+        for process in self.processes:
+            process.kill()
+        while self.processes:
+            self.processes.pop().wait()
+
+
+def free_address() -> str:
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return f"127.0.0.1:{probe.getsockname()[1]}"
+
+
+def is_ready(http: str) -> bool:
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    try:
+        with opener.open(f"http://{http}/readyz", timeout=5):
+            return True
+    except OSError:
+        return False
+
+
+def wait_until(condition: Callable[[], bool], what: str) -> None:
+    deadline = time.monotonic() + 300
+    while not condition():
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"gave up waiting for {what}")
+        time.sleep(0.2)

@@ -1,0 +1,247 @@
+"""One round of activity that uses every stored feature, and the requests that read it back.
+
+Each round has its own users, so the answers about one round do not depend on later rounds.
+"""
+
+import json
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from processes import Json, Skein, wait_until
+
+PASSWORD = "fixture-password"
+DAY_MS = 24 * 3600 * 1000
+YEAR_2080_MS = 3_471_292_800_000
+PEOPLE = ["ann", "ben", "cat", "dan", "eve", "deleted", "disabled"]
+
+
+@dataclass
+class Check:
+    """A request whose answer every later release must repeat. No user: the administrator."""
+
+    user: str | None
+    operation: str
+    request: Json
+    # Sessions, invitations and friend requests lapse after 30 days, and the answer with them.
+    lapses: bool = False
+    # Fields that differ on every call.
+    ignore: list[str] = field(default_factory=list)
+
+
+class Round:
+    def __init__(self, skein: Skein, number: int, scratch: Path) -> None:
+        self.skein, self.number, self.scratch = skein, number, scratch
+        self.ids: dict[str, str] = {}
+        self.tokens: dict[str, str] = {}
+        self.checks: list[Check] = []
+
+    def play(self) -> None:
+        self.accounts()
+        self.contacts()
+        self.direct_messages()
+        self.main_group()
+        self.other_groups()
+        self.bots_and_devices()
+        self.removals()
+        for who in ["ann", "ben", "cat"]:
+            self.check(who, "conversation.list", {}, ignore=["as_of"])
+            self.check(who, "signal.list", {"all": True}, lapses=True)
+
+    def name(self, who: str) -> str:
+        return f"{who}{self.number}"
+
+    def call(self, who: str, operation: str, **request: object) -> Json:
+        return self.skein.call(operation, request, self.tokens[who])
+
+    def check(
+        self, who: str | None, operation: str, request: Json, lapses: bool = False, ignore: list[str] | None = None
+    ) -> None:
+        self.checks.append(Check(who and self.name(who), operation, request, lapses, ignore or []))
+
+    def open(self, who: str, peer: str) -> str:
+        return str(self.call(who, "conversation.open", name=self.name(peer))["conversation"])
+
+    def send(self, who: str, conversation: str, content: str, **more: object) -> int:
+        reply = self.call(who, "message.send", messages=[{"conversation": conversation, "content": content, **more}])
+        if reply["refusals"]:
+            raise RuntimeError(f"{content!r} was refused: {reply}")
+        return int(reply["seq_ids"][0])
+
+    def check_history(self, who: str, conversation: str) -> None:
+        self.check(who, "message.history", {"conversation": conversation, "limit": 100})
+
+    def register(self, who: str) -> Json:
+        tokens = self.skein.call("account.register", {"name": self.name(who), "password": "first-password"})
+        self.ids[who], self.tokens[who] = tokens["user"], tokens["access_token"]
+        return tokens
+
+    def erasure(self) -> None:
+        """Runs before `play`, because an erasure seals every shard and drops the log entries kept for backups."""
+        self.register("erased")
+        self.register("reader")
+        direct = self.open("erased", "reader")
+        self.send("erased", direct, "written by the erased user")
+        self.send("reader", direct, "an answer")
+        self.check_history("reader", direct)
+        self.skein.call("admin.erase_user", {"name": self.name("erased")})
+        wait_until(lambda: not self.skein.call("admin.list_erasures", {})["erasures"], "the erasure to finish")
+
+    def accounts(self) -> None:
+        for who in PEOPLE:
+            tokens = self.register(who)
+        self.call("ann", "account.password", old="first-password", new=PASSWORD)
+        login: Json = {"name": self.name("ann"), "password": PASSWORD}
+        self.tokens["ann"] = self.skein.call("account.login", login)["access_token"]
+        self.skein.call("account.refresh", {"refresh_token": tokens["refresh_token"]})
+        self.call("ann", "profile.set", nickname="Ann \u00c5", avatar="ann.png", bio="Likes geese", extra='{"a":1}')
+        external = {"name": self.name("external"), "issuer": "https://issuer.example", "subject": self.name("subject")}
+        self.skein.call("admin.import_users", {"users": [external]})
+        self.check("ben", "profile.get", {"names": [self.name(who) for who in ["ann", "ben", "external"]]})
+        self.check("ben", "account.sessions", {}, lapses=True, ignore=["this"])
+        self.check(None, "account.login", login, ignore=["access_token", "refresh_token", "access_expires_ms"])
+
+    def contacts(self) -> None:
+        ids = self.ids
+        self.call("ann", "friend.request", user=ids["ben"], greeting="We met at the lake")
+        self.call("ben", "friend.accept", user=ids["ann"])
+        self.call("ann", "friend.remark", user=ids["ben"], remark="Ben from the lake")
+        self.call("ann", "friend.star", user=ids["ben"], starred=True)
+        self.call("ann", "friend.tag", user=ids["ben"], tags=["lake", "work"])
+        self.call("eve", "friend.request", user=ids["dan"], greeting="Still waiting")
+        self.call("dan", "friend.request", user=ids["cat"])
+        self.call("cat", "friend.reject", user=ids["dan"])
+        self.call("ben", "block.add", user=ids["eve"])
+        self.call("dan", "friend.policy", presence=3)
+        self.call("ann", "signal.send", user=ids["ben"], name="call", content="ring")
+        self.check("ann", "friend.list", {}, ignore=["as_of"])
+        self.check("dan", "friend.list", {}, lapses=True, ignore=["as_of"])
+        self.check("ben", "block.list", {}, ignore=["as_of"])
+        self.check("dan", "friend.policy", {})
+
+    def direct_messages(self) -> None:
+        direct = self.open("ann", "ben")
+        at: Json = {"conversation": direct}
+        first = self.send("ann", direct, "hello, \u4e16\u754c \U0001f9f6")
+        quote = {"seq_id": first, "sender": self.ids["ann"], "preview": "hello"}
+        reply = self.send("ben", direct, "a reply", extras={"reply_to": quote, "preview": "a preview"})
+        self.send("ann", direct, "an application's own kind", kind=2)
+        self.call("ann", "message.edit", **at, seq_id=first, content="hello again")
+        self.call("ann", "message.react", **at, seq_id=reply, reaction="\U0001f44d")
+        self.call("ben", "message.recall", **at, seq_id=self.send("ben", direct, "recalled"))
+        self.call("ben", "message.hide", **at, seq_id=self.send("ann", direct, "hidden from ben"))
+        self.attach_file(direct)
+        last = self.send("ann", direct, "the last message")
+        self.call("ben", "receipt.delivered", moves=[{**at, "seq_id": last}])
+        self.call("ben", "receipt.read", moves=[{**at, "seq_id": reply}])
+        self.call("ben", "conversation.set", **at, pinned=True, archived=True, muted_until_ms=YEAR_2080_MS)
+        self.call("ben", "conversation.draft", **at, text="a draft")
+        other = self.open("ann", "cat")
+        self.call("cat", "conversation.clear", conversation=other, upto_seq=self.send("ann", other, "cleared by cat"))
+        self.call("ann", "message.forward", **at, seq_ids=[first, reply], to_conversation=other, preview="forwarded")
+        for who, conversation in [("ann", direct), ("ben", direct), ("cat", other)]:
+            self.check_history(who, conversation)
+        self.check("ann", "message.versions", {**at, "seq_id": first})
+        self.check("ben", "message.reactors", {**at, "seq_id": reply})
+        self.check("ann", "receipt.who", {**at, "seq_id": first})
+
+    def attach_file(self, direct: str) -> None:
+        file = self.scratch / "attachment.txt"
+        file.write_text(f"the attachment of round {self.number}\n")
+        self.skein.run("send", "--to", self.name("ben"), "--file", str(file), "a file", token=self.tokens["ann"])
+        newest = self.call("ben", "message.history", conversation=direct, newest_first=True, limit=1)["records"][0]
+        self.check(
+            "ben", "media.get", {"conversation": direct, "media": newest["extras"]["media"][0]}, ignore=["request"]
+        )
+
+    def group(self, name: str, *members: str) -> str:
+        created = self.call("ann", "group.create", name=name, members=[self.ids[who] for who in members])
+        return str(created["conversation"])
+
+    def main_group(self) -> None:
+        ids, group = self.ids, self.group("Flock", "ben")
+        at: Json = {"conversation": group}
+        settings = {"avatar": "flock.png", "description": "Geese", "joining": 2, "shows_history": True}
+        self.call("ann", "group.set", **at, set={**settings, "members_max": 50, "members_pin": True})
+        self.call("ann", "group.add", **at, users=[ids["dan"], ids["eve"]])
+        self.call("ann", "group.kick", **at, users=[ids["eve"]])
+        self.call("dan", "group.leave", **at)
+        self.call("ann", "group.invite", **at, users=[ids["cat"]])
+        self.call("cat", "group.answer", **at, accept=True)
+        self.call("dan", "group.join", **at)
+        self.call("ann", "group.approve", **at, users=[ids["dan"]], accept=True)
+        self.call("ann", "group.role", **at, roles={"admin": True, "users": [ids["cat"]]})
+        self.call("ann", "group.mute", **at, muted={"user": ids["dan"], "until_ms": YEAR_2080_MS})
+        self.call("ben", "group.nickname", **at, user=ids["ben"], nickname="Gander")
+        announced = self.call("ann", "group.announce", **at, text="We fly at dawn")
+        self.call("ben", "group.confirm", **at, seq_id=announced["seq_id"])
+        revoked = self.call("ann", "group.link", **at, uses=1, until_ms=YEAR_2080_MS)
+        self.call("ann", "group.unlink", **at, link_id=revoked["link_id"])
+        self.call("ann", "group.link", **at, uses=5, until_ms=YEAR_2080_MS)
+        self.call("ben", "group.pin", **at, seq_id=self.send("ben", group, "pinned"))
+        self.call("ann", "group.transfer", **at, user=ids["ben"])
+        self.send("ben", group, "for cat", extras={"mentions": [ids["cat"]]})
+        self.send("ben", group, "for all", extras={"mentions_all": True})
+        for operation in ["group.get", "group.members", "group.confirmed"]:
+            self.check("ben", operation, at)
+        self.check_history("cat", group)
+
+    def other_groups(self) -> None:
+        pending = self.group("Pending")
+        self.call("ann", "group.set", conversation=pending, set={"joining": 2, "admins_post": True, "slow_seconds": 5})
+        self.call("ann", "group.invite", conversation=pending, users=[self.ids["dan"]])
+        self.call("eve", "group.join", conversation=pending)
+        self.send("ann", pending, "two requests are open")
+        self.check("ann", "group.get", {"conversation": pending}, lapses=True)
+        dissolved = self.call("dan", "group.create", name="Dissolved", members=[self.ids["eve"]])["conversation"]
+        self.send("dan", dissolved, "before the end")
+        self.call("dan", "group.dissolve", conversation=dissolved)
+        self.check_history("eve", dissolved)
+        expiring = self.group("Expiring", "ben")
+        self.call("ann", "conversation.expire", conversation=expiring, lifetime_ms=1000)
+        self.send("ann", expiring, "gone after a second")
+        self.call("ann", "conversation.expire", conversation=expiring, lifetime_ms=0)
+        self.send("ann", expiring, "stays")
+        self.check_history("ben", expiring)
+
+    def bots_and_devices(self) -> None:
+        bot = self.call("ann", "bot.create", name=self.name("bot"))["user"]
+        key = self.call("ann", "bot.key", bot=bot, name="kept", scopes=["read", "send"])
+        revoked = self.call("ann", "bot.key", bot=bot, name="revoked", scopes=["read"])
+        self.call("ann", "bot.revoke", bot=bot, key=revoked["key"])
+        self.call("ann", "bot.webhook", bot=bot, url="log")
+        self.call("ben", "device.register", device="phone", provider="log", token=self.name("token"))
+        self.skein.call("webhook.set", {"name": self.name("archive"), "url": "log", "messages": True})
+        self.check("ann", "bot.list", {})
+        self.check(None, "bot.login", {"api_key": key["api_key"]}, ignore=["access_token", "access_expires_ms"])
+        self.check("ben", "device.list", {}, ignore=["devices"])
+
+    def removals(self) -> None:
+        trimmed = self.open("cat", "dan")
+        seq_ids = [self.send("cat", trimmed, f"message {number}") for number in range(4)]
+        self.skein.call("admin.trim", {"conversation": trimmed, "before_seq": seq_ids[2]})
+        self.skein.call("admin.retain", {"conversation": trimmed, "records": 1000})
+        self.check_history("dan", trimmed)
+        direct = self.open("deleted", "eve")
+        self.send("deleted", direct, "written by the deleted user")
+        self.check_history("eve", direct)
+        self.call("deleted", "account.delete", password="first-password")
+        self.skein.call("account.disable", {"user": self.ids["disabled"]})
+        self.check(None, "account.login", {"name": self.name("disabled"), "password": "first-password"})
+
+
+def answer(skein: Skein, number: int, check: Check, now_ms: int) -> str:
+    """Asks the server, and returns one line of `answers.jsonl`."""
+    token = skein.run("token", "mint", check.user, "--data-dir", skein.data_dir).strip() if check.user else None
+    got = without(skein.call(check.operation, check.request, token, may_be_refused=True), check.ignore)
+    if "error" in got:
+        got = {"error": {"name": got["error"]["name"]}}
+    line: Json = {"round": number, "user": check.user, "operation": check.operation, "request": check.request}
+    if check.lapses:
+        line["until_ms"] = now_ms + 29 * DAY_MS
+    return json.dumps({**line, "answer": got}, ensure_ascii=False) + "\n"
+
+
+def without(value: Json, names: list[str]) -> Json:
+    """A copy without the fields of these names, at any depth."""
+    copy: Json = json.loads(json.dumps(value), object_hook=lambda it: {k: v for k, v in it.items() if k not in names})
+    return copy

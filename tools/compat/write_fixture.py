@@ -1,0 +1,122 @@
+"""Writes the fixture of a stored format with the binary that introduces it. Takes about three minutes.
+
+    python3 tools/compat/write_fixture.py BINARY OUT
+
+`OUT/node.tar.gz` comes from one node and `OUT/cluster.tar.gz` from three. Each holds:
+
+    data/           the directories after kill -9: round 1 merged, round 2 sealed, round 3 in the journal only
+    data.jsonl      their export
+    answers.jsonl   requests about every round, and the binary's answers
+    backups/        two backups, before and after round 2, with the log entries between them
+    moment.txt      a time between the end of round 2 and the second backup
+    native/         a native export after round 2
+    saved.jsonl     a JSON Lines export after round 2
+
+Signing keys are left out. An existing fixture is never overwritten.
+"""
+
+import argparse
+import shutil
+import tarfile
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from processes import Server, Skein
+from scenario import Round, answer
+
+# Segments are merged only after they have left the deduplication window of two minutes.
+DEDUP_WINDOW_SECONDS = 125
+# Long enough for receipts, effects between shards and webhook positions to reach the log.
+SETTLE_SECONDS = 5
+
+
+def write(binary: Path, out: Path, nodes: int) -> None:
+    with tempfile.TemporaryDirectory() as name:
+        scratch = Path(name)
+        server = Server(Skein(binary, scratch, scratch / "data"), nodes)
+        (scratch / "out").mkdir()
+        try:
+            server.start()
+            record(server, scratch / "out", scratch)
+        finally:
+            server.kill()
+        with tarfile.open(out, "x:gz") as archive:
+            archive.add(scratch / "out", ".", filter=without_owner)
+
+
+def without_owner(entry: tarfile.TarInfo) -> tarfile.TarInfo:
+    entry.uid, entry.gid, entry.uname, entry.gname = 0, 0, "", ""
+    return entry
+
+
+def record(server: Server, out: Path, scratch: Path) -> None:
+    skein, began_ms = server.skein, int(time.time() * 1000)
+    rounds = [Round(skein, number, scratch) for number in [1, 2, 3]]
+    rounds[0].erasure()
+    rounds[0].play()
+    import_live(skein, scratch)
+    merge(skein)
+
+    rounds[1].erasure()
+    skein.admin("backup", "save", str(out / "backups"))
+    rounds[1].play()
+    time.sleep(SETTLE_SECONDS)
+    (out / "moment.txt").write_text(time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()))
+    time.sleep(1)
+    skein.admin("backup", "save", str(out / "backups"))
+    skein.admin("export", "--format", "native", "--out", str(out / "native"))
+    skein.admin("export", "--format", "jsonl", "--out", str(out / "saved.jsonl"))
+
+    rounds[2].erasure()
+    rounds[2].play()
+    time.sleep(SETTLE_SECONDS)
+    server.kill()
+    shutil.copytree(skein.data_dir, out / "data", ignore=shutil.ignore_patterns("keys", "*.log", "skein.lock"))
+
+    server.start()
+    skein.admin("export", "--format", "jsonl", "--out", str(out / "data.jsonl"))
+    lines = [answer(skein, one.number, check, began_ms) for one in rounds for check in one.checks]
+    (out / "answers.jsonl").write_text("".join(lines), encoding="utf-8")
+
+
+def import_live(skein: Skein, scratch: Path) -> None:
+    """Imports the accounts and one conversation of a node that has no demo accounts."""
+    home = scratch / "other"
+    home.mkdir()
+    other = Server(Skein(Path(skein.binary), home, home / "data"), 1, dev=False)
+    try:
+        other.start()
+        users = Round(other.skein, 0, home)
+        users.accounts()
+        users.send("ann", users.open("ann", "ben"), "imported")
+        other.skein.admin("export", "--format", "jsonl", "--out", str(home / "all.jsonl"))
+    finally:
+        other.kill()
+    skein.admin("import", str(home / "all.jsonl"), "--live")
+
+
+def merge(skein: Skein) -> None:
+    for _ in range(3):
+        skein.admin("shard", "seal", "--all")
+    time.sleep(DEDUP_WINDOW_SECONDS)
+    for _ in range(2):
+        skein.admin("shard", "seal", "--all")
+    skein.admin("log", "compact")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binary", type=Path)
+    parser.add_argument("out", type=Path)
+    args = parser.parse_args()
+    args.out.mkdir(parents=True)
+    with ThreadPoolExecutor() as pool:
+        layouts = {"node.tar.gz": 1, "cluster.tar.gz": 3}
+        for job in [pool.submit(write, args.binary.resolve(), args.out / name, n) for name, n in layouts.items()]:
+            job.result()
+
+
+if __name__ == "__main__":
+    main()

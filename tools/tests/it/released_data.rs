@@ -1,0 +1,179 @@
+//! Data that a released binary wrote opens whole: one node, a three-node cluster, their backups and their exports.
+//!
+//! `compat/write_fixture.py` writes the fixtures and describes their files. They are never regenerated.
+
+use std::collections::HashMap;
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::Command;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::dev_cluster::DevCluster;
+use crate::house::{House, ended};
+
+/// One module of tests for each released format.
+macro_rules! fixture_tests {
+    ($($module:ident = $name:literal;)*) => {$(
+        mod $module {
+            #[test]
+            fn a_node_opens_and_gives_the_same_answers() {
+                super::open_node(super::unpack($name, "node").path());
+            }
+
+            #[test]
+            fn a_cluster_opens_and_every_node_gives_the_same_answers() {
+                super::open_cluster(super::unpack($name, "cluster").path());
+            }
+
+            #[test]
+            fn backups_restore_to_a_node_that_gives_the_same_answers() {
+                super::LAYOUTS.iter().for_each(|layout| super::restore(super::unpack($name, layout).path()));
+            }
+
+            #[test]
+            fn exports_import_to_a_node_that_exports_the_same() {
+                super::LAYOUTS.iter().for_each(|layout| super::import(super::unpack($name, layout).path()));
+            }
+        }
+    )*};
+}
+
+fixture_tests! {
+    level_1 = "v1-full";
+}
+
+const LAYOUTS: [&str; 2] = ["node", "cluster"];
+/// Backups and exports were taken before the last round.
+const SAVED_ROUNDS: u64 = 2;
+const ALL_ROUNDS: u64 = 3;
+
+/// Unpacks the `node` or `cluster` archive of a fixture into a temporary directory.
+pub fn unpack(name: &str, layout: &str) -> TempDir {
+    let archive = format!("{}/tests/fixtures/{name}/{layout}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    let dir = tempfile::tempdir().unwrap();
+    assert!(Command::new("tar").args(["-xzf", &archive, "-C"]).arg(dir.path()).status().unwrap().success());
+    dir
+}
+
+fn empty_house() -> House {
+    House::closed(tempfile::tempdir().unwrap())
+}
+
+fn open_node(fixture: &Path) {
+    let mut house = empty_house();
+    house.data_at(&fixture.join("data"));
+    house.admin(&["log", "verify", "--deep"]);
+    house.start();
+    assert_exports(&house, &fixture.join("data.jsonl"));
+    assert_answers(&house, fixture, ALL_ROUNDS);
+    assert_attachments(&house, fixture);
+    house.stop();
+    house.admin(&["log", "verify", "--deep"]);
+}
+
+fn open_cluster(fixture: &Path) {
+    let mut house = empty_house();
+    house.data_at(&fixture.join("data"));
+    move_to_free_ports(&house.data());
+    let mut cluster = DevCluster::start(house, &["-n", "3", "--plain"]);
+    assert_exports(&cluster.house, &fixture.join("data.jsonl"));
+    for row in cluster.rows.clone() {
+        cluster.house.listen = row["clients"].as_str().unwrap().to_owned();
+        assert_answers(&cluster.house, fixture, ALL_ROUNDS);
+    }
+}
+
+fn restore(fixture: &Path) {
+    let (backups, moment) = (fixture.join("backups"), std::fs::read_to_string(fixture.join("moment.txt")).unwrap());
+    for at in [&[][..], &["--at", &moment]] {
+        let mut house = empty_house();
+        house.admin(&[&["backup", "restore", backups.to_str().unwrap()], at].concat());
+        house.start();
+        assert_exports(&house, &fixture.join("saved.jsonl"));
+        assert_answers(&house, fixture, SAVED_ROUNDS);
+    }
+}
+
+fn import(fixture: &Path) {
+    for export in ["saved.jsonl", "native"] {
+        let mut house = empty_house();
+        house.admin(&["import", fixture.join(export).to_str().unwrap(), "--dev"]);
+        house.start();
+        assert_exports(&house, &fixture.join("saved.jsonl"));
+    }
+}
+
+/// Replaces the peer addresses in the copied `cluster.toml` files, so that tests can run side by side.
+pub fn move_to_free_ports(cluster: &Path) {
+    let files = ["node-1", "node-2", "node-3"].map(|node| cluster.join(node).join("cluster.toml"));
+    let free = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    for file in files {
+        let mut free = free.iter();
+        let line = |line: &str| match line.starts_with("address") {
+            true => format!("address = \"{}\"\n", free.next().unwrap().local_addr().unwrap()),
+            false => format!("{line}\n"),
+        };
+        let text: String = std::fs::read_to_string(&file).unwrap().lines().map(line).collect();
+        std::fs::write(file, text).unwrap();
+    }
+}
+
+fn json_lines(text: &str) -> Vec<Value> {
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+fn assert_exports(house: &House, expected: &Path) {
+    let exported = String::from_utf8(house.export("again.jsonl")).unwrap();
+    let expected = std::fs::read_to_string(expected).unwrap();
+    exported.lines().zip(expected.lines()).for_each(|(now, released)| assert_eq!(now, released));
+    assert_eq!(exported.lines().count(), expected.lines().count());
+}
+
+/// Repeats the recorded requests about the first `rounds` rounds.
+fn assert_answers(house: &House, fixture: &Path, rounds: u64) {
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
+    let mut checks = json_lines(&std::fs::read_to_string(fixture.join("answers.jsonl")).unwrap());
+    checks.retain(|check| check["round"].as_u64() <= Some(rounds));
+    checks.retain(|check| check["until_ms"].as_u64().is_none_or(|until_ms| now_ms < until_ms));
+    assert!(checks.len() > 40, "{} checks", checks.len());
+    let mut tokens = HashMap::new();
+    for check in &checks {
+        let (operation, request) = (check["operation"].as_str().unwrap(), check["request"].to_string());
+        let mut command = house.skein(&["call", operation, &request, "-o", "json"]);
+        if let Some(user) = check["user"].as_str() {
+            command.env("SKEIN_TOKEN", tokens.entry(user).or_insert_with(|| house.mint(user)));
+        }
+        let answer = ended(command, b"");
+        let is_same = answer.json().first().is_some_and(|now| contains(now, &check["answer"]));
+        assert!(is_same, "released: {check}\nnow: {answer}");
+    }
+}
+
+/// Whether `now` equals `released`, apart from fields that were added.
+fn contains(now: &Value, released: &Value) -> bool {
+    match (now, released) {
+        (Value::Object(now), Value::Object(released)) => {
+            released.iter().all(|(key, released)| now.get(key).is_some_and(|now| contains(now, released)))
+        }
+        (Value::Array(now), Value::Array(released)) => {
+            now.len() == released.len() && now.iter().zip(released).all(|(now, released)| contains(now, released))
+        }
+        _ => now == released,
+    }
+}
+
+fn assert_attachments(house: &House, fixture: &Path) {
+    let mut checks = json_lines(&std::fs::read_to_string(fixture.join("answers.jsonl")).unwrap());
+    checks.retain(|check| check["operation"] == "media.get");
+    assert_eq!(checks.len() as u64, ALL_ROUNDS);
+    for check in checks {
+        let (media, out) = (check["request"]["media"].as_str().unwrap(), house.path(&check["round"].to_string()));
+        let mut command = house.skein(&["media", "get", media, "--out", out.to_str().unwrap()]);
+        command.env("SKEIN_TOKEN", house.mint(check["user"].as_str().unwrap()));
+        ended(command, b"").done();
+        assert_eq!(std::fs::read_to_string(out).unwrap(), format!("the attachment of round {}\n", check["round"]));
+    }
+}
