@@ -17,6 +17,8 @@ mod dev;
 mod exit;
 mod export;
 mod import;
+#[cfg(test)]
+mod interface_tests;
 mod jsonl;
 mod log;
 mod open_files;
