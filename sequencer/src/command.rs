@@ -58,6 +58,8 @@ pub enum Command {
         /// was never sent.
         incarnation: u64,
     },
+    /// Raises the shard's format level by one step. It is alone in its entry, and ignored at or above that level.
+    Level(crate::Level),
     /// Appends a message to a conversation.
     Send(Send),
     /// Claims a name at the name's shard; the account is created at its home by an effect.

@@ -2,7 +2,7 @@
 
 use logstore::id::{Bucket, ConversationId, LogIndex, NodeId, SeqId, ShardId};
 
-use crate::Capacity;
+use crate::{Capacity, Level};
 
 /// Every way the sequencer can fail.
 #[derive(Debug, thiserror::Error)]
@@ -124,6 +124,9 @@ pub enum Error {
         /// What was expected.
         what: &'static str,
     },
+    /// A level was asked for that this build does not know.
+    #[error("level {0} is unknown to this build, which knows levels up to {newest}", newest = Level::NEWEST)]
+    UnknownLevel(Level),
     /// A sealed row of state cannot be read.
     #[error("shard {shard}, sealed row {key}: byte {offset}: {what}")]
     Row {

@@ -10,6 +10,7 @@ mod command;
 pub mod erased_again;
 mod error;
 pub mod founding;
+mod level;
 mod outcome;
 pub mod points;
 mod raft;
@@ -31,6 +32,7 @@ pub use command::{
     Send, Sessions, Token, TokenChange, TokenHeld, TokenOf, UploadTerms, Woken,
 };
 pub use error::{Error, Result};
+pub use level::Level;
 pub use outcome::{Applied, CommittedRecord, CursorMoved, Kept, Outcome, Refusal, Stored};
 pub use rpc::{Answers, Applicant, ClusterNode, NoPlace, PeerTls, Peering, Register, ask_for_place, give_places};
 pub use runtime::{Machine, Simulation};

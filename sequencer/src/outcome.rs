@@ -122,6 +122,8 @@ pub enum Refusal {
     NoSuchLink,
     /// The entry's bytes do not decode: a defect of a proposer.
     Malformed,
+    /// The command is above the shard's format level, which only `skein cluster upgrade` raises.
+    NeedsUpgrade,
 }
 
 impl Refusal {

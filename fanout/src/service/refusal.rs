@@ -31,6 +31,9 @@ impl From<Refusal> for Fault {
             Refusal::Dissolved => (Code::Dissolved, "the group is dissolved"),
             Refusal::NoSuchLink => (Code::NoSuchLink, "the link is over, used up or taken back, or never was one"),
             Refusal::LimitReached => (Code::LimitReached, "a limit is reached"),
+            Refusal::NeedsUpgrade => {
+                (Code::NotAllowed, "this needs a newer data format: the operator must run `skein cluster upgrade`")
+            }
             Refusal::TooSoon { wait_ms } => {
                 let wait = Duration::from_millis(wait_ms.into());
                 let message = format!("members wait between messages here: {} s more", wait_ms.div_ceil(1000));
@@ -89,6 +92,13 @@ mod tests {
             assert!(!Fault::from(refusal).retry_after.is_zero());
         }
         assert_eq!(Fault::from(Refusal::ClockSkew).code, Code::ClockSkew);
+    }
+
+    #[test]
+    fn a_command_above_the_level_is_not_allowed_and_names_the_upgrade_command() {
+        let fault = Fault::from(Refusal::NeedsUpgrade);
+        assert_eq!((fault.code, fault.retry_after), (Code::NotAllowed, Duration::ZERO));
+        assert!(fault.message.contains("skein cluster upgrade"), "{fault}");
     }
 
     #[test]

@@ -29,6 +29,7 @@ const TELL: u8 = 16;
 const SIGN_IN: u8 = 17;
 /// A `ClaimName` that says how the name looks.
 const CLAIM_LOOK: u8 = 18;
+const LEVEL: u8 = 19;
 const TRIM: u8 = 20;
 const RECALL: u8 = 21;
 const ERASE: u8 = 22;
@@ -52,6 +53,7 @@ pub(super) fn kind_of(command: &Command) -> u8 {
         Command::Send(_) => SEND,
         Command::Init { .. } => INIT,
         Command::BeginHistory { .. } => BEGIN_HISTORY,
+        Command::Level(_) => LEVEL,
         Command::ClaimName { looks, .. } if looks.is_empty() => CLAIM_NAME,
         Command::ClaimName { .. } => CLAIM_LOOK,
         Command::OpenSession { password: None, .. } => OPEN_SESSION,
@@ -99,6 +101,7 @@ pub(super) fn put_fields(out: &mut impl Sink, command: &Command) {
             shard::put_init(out, *history, *incarnation, *table_epoch, table);
         }
         Command::BeginHistory { history, incarnation } => shard::put_begin_history(out, *history, *incarnation),
+        Command::Level(level) => out.u16(level.0),
         Command::ClaimName { name, looks, seed, request } => {
             account::put_claim_name(out, name, looks, seed, *request);
         }
@@ -164,6 +167,7 @@ fn read_kind(head: &CommandHead, f: &mut Fields<'_>) -> Result<Command, Malforme
     Ok(match head.kind {
         INIT => shard::read_init(f)?,
         BEGIN_HISTORY => shard::read_begin_history(f)?,
+        LEVEL => Command::Level(shard::read_level(f)?),
         CLAIM_NAME | CLAIM_LOOK => account::read_claim_name(f, head.kind == CLAIM_LOOK)?,
         OPEN_SESSION | SIGN_IN => account::read_open_session(f, head.kind == SIGN_IN)?,
         ROTATE_SESSION => account::read_rotate_session(f)?,

@@ -258,6 +258,7 @@ const REFUSALS: &[Refusal] = &[
     Refusal::Dissolved,
     Refusal::TooSoon { wait_ms: 0 },
     Refusal::NoSuchLink,
+    Refusal::NeedsUpgrade,
 ];
 
 fn refusal_code(refusal: Refusal) -> u8 {
@@ -287,6 +288,7 @@ fn refusal_code(refusal: Refusal) -> u8 {
         Refusal::Dissolved => 22,
         Refusal::TooSoon { .. } => 27,
         Refusal::NoSuchLink => 28,
+        Refusal::NeedsUpgrade => 29,
     }
 }
 

@@ -43,6 +43,12 @@ pub(super) fn read_begin_history(f: &mut Fields<'_>) -> Result<Command, Malforme
     Ok(Command::BeginHistory { history: HistoryId(f.u128()?), incarnation: f.u64()? })
 }
 
+/// Level 1 is never written: it is the level of a shard that states none.
+pub(super) fn read_level(f: &mut Fields<'_>) -> Result<crate::Level, Malformed> {
+    let level = crate::Level(f.u16()?);
+    if level.is_known() && level != crate::Level::FIRST { Ok(level) } else { f.fail("a level this version knows") }
+}
+
 pub(super) fn put_merge(
     out: &mut impl Sink,
     first: SegmentOrdinal,

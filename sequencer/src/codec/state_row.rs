@@ -18,9 +18,10 @@ use super::Malformed;
 use super::effect::{EFFECT_LEN_MIN, put_effect, read_effect};
 use super::field::{Fields, Sink};
 use super::lifetimes::{put_lifetimes, read_lifetimes};
-use crate::Effect;
-use crate::state::Key;
+use super::shard::read_level;
+use crate::state::{Key, ShardRow};
 use crate::store::Row;
+use crate::{Effect, Level};
 
 /// The version of most rows.
 const VERSION: u8 = 1;
@@ -32,6 +33,8 @@ const VERSION_IMPORT: u8 = 3;
 /// says for what his phones were woken, or what he has begun to write. Of a user's row that says when his sessions were refreshed, or how often all were ended. Of a shard's row
 /// that says what is not finished.
 const VERSION_PARTS: u8 = 4;
+/// The version of a shard's row above level 1: the level, then the whole value as it would be written at level 1.
+const VERSION_LEVEL: u8 = 5;
 /// Room for most rows at once.
 const ROW_BYTES: usize = 128;
 
@@ -176,7 +179,7 @@ impl Row {
             Row::Outbox(row) => row.encode(),
             Row::OutboxPage(effects) => value(VERSION, |out| out.list(effects, put_effect)),
             Row::Inbox(row) => row.encode(),
-            Row::Shard(row) => row.encode(),
+            Row::Shard(row) => put_shard_row(row),
             Row::Trimmed(before) => put_trimmed(*before),
             Row::Recalled => put_recalled(),
             Row::Erased(row) => row.encode(),
@@ -196,6 +199,8 @@ impl Row {
     /// The row of a key from its value's bytes.
     pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, Malformed> {
         let mut f = Fields::new(bytes, 0);
+        let has_level = *key == Key::Shard && bytes.first() == Some(&VERSION_LEVEL);
+        let level = if has_level { f.u8().and_then(|_| read_level(&mut f))? } else { Level::FIRST };
         let version = read_version(&mut f)?;
         let is_known = match key {
             Key::Conversation(_) => true,
@@ -215,7 +220,11 @@ impl Row {
             Key::OutboxPage(..) if version == VERSION => Row::OutboxPage(f.list(EFFECT_LEN_MIN, read_effect)?),
             Key::OutboxPage(..) => return f.fail("a row of version 1"),
             Key::Inbox(_) => Row::Inbox(StateRow::decode(version, &mut f)?),
-            Key::Shard => Row::Shard(Box::new(StateRow::decode(version, &mut f)?)),
+            Key::Shard => {
+                let mut row = ShardRow::decode(version, &mut f)?;
+                row.own.level = level;
+                Row::Shard(Box::new(row))
+            }
             Key::Erased(_) => Row::Erased(StateRow::decode(version, &mut f)?),
             Key::Trimmed(..) if version == VERSION => Row::Trimmed(SeqId(f.u64()?)),
             Key::Recalled(..) if version == VERSION => Row::Recalled,
@@ -236,6 +245,16 @@ impl Row {
         f.finish()?;
         Ok(row)
     }
+}
+
+fn put_shard_row(row: &ShardRow) -> Bytes {
+    if row.own.level == Level::FIRST {
+        return row.encode();
+    }
+    value(VERSION_LEVEL, |out| {
+        out.u16(row.own.level.0);
+        out.put(&row.encode());
+    })
 }
 
 fn read_version(f: &mut Fields<'_>) -> Result<u8, Malformed> {

@@ -74,7 +74,7 @@ impl StateMachine {
         let mut since_wake = 0;
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
-            self.apply_one(entry, responder).await;
+            self.apply_one(entry, responder).await?;
             since_wake += 1;
             if since_wake == ENTRIES_PER_WAKE {
                 self.core.wake();
@@ -85,13 +85,14 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Applies one entry and answers whoever proposed it.
-    async fn apply_one(&mut self, entry: RaftEntry, responder: Option<ApplyResponder<TypeConfig>>) {
+    /// Applies one entry and answers whoever proposed it. An error stops the replica, Raft included.
+    async fn apply_one(&mut self, entry: RaftEntry, responder: Option<ApplyResponder<TypeConfig>>) -> io::Result<()> {
         let index = index_of(entry.log_id.index);
         let batch = match &entry.payload {
             RaftPayload::Normal(payload) => {
                 self.entries += 1;
                 let batch = self.core.apply_when_ready(index, &payload.0).await;
+                let batch = batch.map_err(|error| io::Error::other(self.core.halt(&error)))?;
                 if let Some(generation) = batch.applied.sealed {
                     let checkpoint = Checkpoint { sealed: entry.log_id, membership: self.membership.clone() };
                     self.core.froze(generation, checkpoint);
@@ -108,6 +109,7 @@ impl StateMachine {
         if let Some(responder) = responder {
             responder.send(Response { batch });
         }
+        Ok(())
     }
 
     fn meta(&self) -> Meta {

@@ -119,7 +119,7 @@ impl Opening {
             let read = runtime::blocking(move || journal.read(shard, next..upto.next(), READ_BYTES)).await;
             for entry in read.map_err(|_| stopping(shard))?? {
                 if entry.kind == EntryKind::Normal {
-                    core.apply_when_ready(entry.id.index, &entry.payload).await;
+                    core.apply_when_ready(entry.id.index, &entry.payload).await?;
                 } else {
                     core.skip(entry.id.index);
                 }

@@ -3,8 +3,8 @@
 //! What always holds: one task applies, in log order; the write lock is held for one entry at a time; an
 //! entry is in the tail before whoever proposed it is answered; every index has exactly one tail batch.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use logstore::id::{LogIndex, ShardId, Term};
@@ -12,7 +12,6 @@ use logstore::{Entry, EntryKind, Records, SegmentSet};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::Notify;
 
-use crate::Applied;
 use crate::raft::checkpoint::Checkpoint;
 use crate::runtime;
 use crate::shard::sealing::{Frozen, Sealing};
@@ -23,6 +22,7 @@ use crate::state::ShardState;
 use crate::store::SealedRows;
 #[cfg(test)]
 use crate::store::StateSource;
+use crate::{Applied, Level, Result};
 
 /// A shard's state and where its applied entries go.
 pub(crate) struct ShardCore {
@@ -51,6 +51,8 @@ pub(crate) struct ShardCore {
     /// Told when a generation is large enough to seal.
     seal_signal: Notify,
     stopped: AtomicBool,
+    /// Why the replica stopped at an entry that it cannot read.
+    halted: OnceLock<String>,
     stored: metrics::Counter,
 }
 
@@ -120,6 +122,7 @@ impl ShardCore {
             given_signal: Notify::new(),
             seal_signal: Notify::new(),
             stopped: AtomicBool::new(false),
+            halted: OnceLock::new(),
             stored,
         }
     }
@@ -142,6 +145,11 @@ impl ShardCore {
     /// The last entry applied.
     pub(crate) fn applied(&self) -> LogIndex {
         LogIndex(self.applied.load(Ordering::Acquire))
+    }
+
+    /// The format level that is applied.
+    pub(crate) fn level(&self) -> Level {
+        self.read().0.level()
     }
 
     /// Applied entries, for those who follow.
@@ -196,12 +204,12 @@ impl ShardCore {
     }
 
     /// Applies an entry of commands whose rows are in memory. For who has the shard to himself: others may make rows leave.
-    pub(crate) fn apply(&self, index: LogIndex, payload: &Bytes) -> Arc<TailBatch> {
+    pub(crate) fn apply(&self, index: LogIndex, payload: &Bytes) -> Result<Arc<TailBatch>> {
         self.apply_to(self.state.write(), index, payload)
     }
 
     /// Applies it if all that it touches is in memory. Under one lock: a row that left in between would be taken for one that there is not.
-    pub(crate) fn try_apply(&self, index: LogIndex, payload: &Bytes) -> Option<Arc<TailBatch>> {
+    pub(crate) fn try_apply(&self, index: LogIndex, payload: &Bytes) -> Option<Result<Arc<TailBatch>>> {
         let held = self.state.write();
         held.0.has_near(payload).then(|| self.apply_to(held, index, payload))
     }
@@ -211,10 +219,10 @@ impl ShardCore {
         mut held: RwLockWriteGuard<'_, (ShardState, Records)>,
         index: LogIndex,
         payload: &Bytes,
-    ) -> Arc<TailBatch> {
+    ) -> Result<Arc<TailBatch>> {
         let (applied, let_go) = {
             let (state, records) = &mut *held;
-            let mut applied = state.apply(index, payload);
+            let mut applied = state.try_apply(index, payload).map_err(|bad| bad.at(self.shard, index))?;
             std::hint::black_box(records.touch(applied.records.iter().map(|record| record.head.conversation)));
             for record in &applied.records {
                 records.push(&record.head, record.command_offset, record.made_body.clone());
@@ -241,7 +249,7 @@ impl ShardCore {
             self.seal_signal.notify_one();
         }
         self.stored.increment(applied.records.iter().filter(|r| r.head.kind.is_countable()).count() as u64);
-        self.publish(applied, payload.clone())
+        Ok(self.publish(applied, payload.clone()))
     }
 
     /// One task applies: nobody else changes the count.
@@ -373,6 +381,21 @@ impl ShardCore {
         self.outbox_signal.notify_one();
         self.seal_signal.notify_one();
         self.sealing.wake();
+    }
+
+    /// Stops at an entry that cannot be read. Returns the reason, for operators.
+    pub(crate) fn halt(&self, error: &crate::Error) -> &str {
+        let why = self.halted.get_or_init(|| {
+            format!("the replica has stopped at an entry that this build cannot read; install a newer skein ({error})")
+        });
+        tracing::error!(shard = self.shard.0, "{why}");
+        self.stop();
+        why
+    }
+
+    /// Why it has stopped at an entry, if it has.
+    pub(crate) fn halted(&self) -> Option<String> {
+        self.halted.get().cloned()
     }
 
     /// Whether it has stopped.

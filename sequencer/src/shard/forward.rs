@@ -34,7 +34,7 @@ use crate::shard::core::ShardCore;
 use crate::shard::elsewhere::{Asked, Elsewhere};
 use crate::shard::proposer::Proposer;
 use crate::shard::{Capacity, PipelineSlot, Proposal, ProposalResult};
-use crate::{Command, Malformed, Outcome, encoded_len};
+use crate::{Command, Level, Malformed, Outcome, Refusal, encoded_len};
 
 /// How long a proposal without a pipeline looks for a leader: two elections that fail and one that does not.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -356,9 +356,15 @@ impl Forward {
 
     /// Without a pipeline: again and again, until somebody who leads has answered.
     async fn carry_until_answered(&self, waiting: Waiting) {
+        if let Some(refused) = self.refusal_by_level(&waiting.commands).await {
+            let results = vec![refused; waiting.count];
+            return self.answer(waiting, results);
+        }
+        // The shard has the level, so a leader that refuses for it has not applied it yet.
+        let is_stale = |result: &_| matches!(result, Ok(Outcome::Refused(Refusal::NeedsUpgrade)));
         loop {
             let Answered { results, applied } = self.hand_over(waiting.commands.clone(), Vec::new()).await;
-            let is_answered = !results.contains(&Err(Capacity::NotLeading));
+            let is_answered = !results.contains(&Err(Capacity::NotLeading)) && !results.iter().any(is_stale);
             if is_answered && self.applies(applied, waiting.since).await {
                 return self.answer(waiting, results);
             }
@@ -367,6 +373,16 @@ impl Forward {
             }
             runtime::sleep(RETRY_AFTER).await;
         }
+    }
+
+    /// Refuses a whole proposal that has a command above the shard's level, which a leader of an older release could not
+    /// decode. The refusal is final, so it is decided on a fresh replica.
+    async fn refusal_by_level(&self, commands: &[Command]) -> Option<Result<Outcome, Capacity>> {
+        let needed = commands.iter().map(Command::level).max().filter(|needed| *needed > Level::FIRST)?;
+        if needed > self.leader.core.level() && !self.becomes_fresh().await {
+            return Some(Err(Capacity::NotLeading));
+        }
+        (needed > self.leader.core.level()).then_some(Ok(Outcome::Refused(Refusal::NeedsUpgrade)))
     }
 
     /// To the proposer here, or to the node that leads.

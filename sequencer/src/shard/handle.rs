@@ -245,7 +245,7 @@ impl Shard {
     pub fn troubles(&self) -> Vec<String> {
         let lost = self.journal.lost(self.id()).into_iter().map(|error| error.to_string());
         let all = self.damage.iter().cloned().chain(lost).chain(self.core.sealing().troubles());
-        all.chain(self.troubles_with_time()).collect()
+        all.chain(self.core.halted()).chain(self.troubles_with_time()).collect()
     }
 
     /// Of who leads: elsewhere they harm nobody.

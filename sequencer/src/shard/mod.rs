@@ -13,6 +13,7 @@ mod handle;
 mod history;
 mod host;
 mod leads;
+mod levels;
 mod look;
 mod look_up;
 mod media;

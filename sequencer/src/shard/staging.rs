@@ -94,7 +94,11 @@ impl ShardCore {
     }
 
     /// Applies an entry as soon as everything it touches is in memory. What was missing once is pinned, so that each try gets further.
-    pub(crate) async fn apply_when_ready(self: &Arc<Self>, index: LogIndex, payload: &Bytes) -> Arc<TailBatch> {
+    pub(crate) async fn apply_when_ready(
+        self: &Arc<Self>,
+        index: LogIndex,
+        payload: &Bytes,
+    ) -> crate::Result<Arc<TailBatch>> {
         loop {
             match self.try_apply(index, payload) {
                 Some(batch) => return batch,
@@ -234,14 +238,14 @@ mod tests {
     #[tokio::test]
     async fn a_row_that_leaves_just_before_its_entry_is_applied_is_brought_again() {
         let ((_, core, init), known) = (begin(), open_session(7));
-        core.apply_when_ready(LogIndex(1), &init).await;
+        core.apply_when_ready(LogIndex(1), &init).await.unwrap();
         // It is there for the sake of a later entry, which another leader takes back.
         core.ready(LogIndex(3), &known).await;
         assert!(core.is_ready(LogIndex(2), &known));
         core.with_state(|state| state.keep_at_most(0));
         core.truncated(LogIndex(2));
         assert!(core.try_apply(LogIndex(2), &known).is_none());
-        assert_eq!(core.apply_when_ready(LogIndex(2), &known).await.applied.outcomes, [Outcome::Session]);
+        assert_eq!(core.apply_when_ready(LogIndex(2), &known).await.unwrap().applied.outcomes, [Outcome::Session]);
     }
 
     #[tokio::test]
@@ -252,7 +256,7 @@ mod tests {
         let mut outcomes = Vec::new();
         // The third is found in the log, as after a restart: it was never seen at append.
         for (index, payload) in [(1, &init), (2, &known), (3, &unknown)] {
-            outcomes.extend(core.apply_when_ready(LogIndex(index), payload).await.applied.outcomes.clone());
+            outcomes.extend(core.apply_when_ready(LogIndex(index), payload).await.unwrap().applied.outcomes.clone());
         }
         assert_eq!(outcomes, [Outcome::Done, Outcome::Session, Outcome::Refused(Refusal::NoSuchUser)]);
         assert_eq!(source.reads.load(Ordering::Relaxed), 4);

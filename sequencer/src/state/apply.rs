@@ -1,8 +1,8 @@
 //! How an entry becomes outcomes.
 //!
-//! What always holds: an entry that does not decode changes nothing but the applied index; every command of one that
-//! does gets exactly one outcome; after the commands a generation may end, the window moves and one step of folding
-//! is done.
+//! What always holds: an entry that does not decode changes nothing but the applied index at level 1, and nothing at all
+//! above it; every command of one that does gets exactly one outcome; after the commands a generation may end, the window
+//! moves and one step of folding is done.
 
 use bytes::Bytes;
 use logstore::RecordHead;
@@ -15,7 +15,7 @@ use super::ahead::Ahead;
 use super::key::keys_of_send;
 use super::{ConversationRow, Floor, Key, MergedSpan, OwnRow, ShardState, changed_by, keys};
 use crate::codec::{self, View};
-use crate::{Applied, Command, CommittedRecord, Outcome, Refusal, Stored};
+use crate::{Applied, Command, CommittedRecord, Level, Malformed, Outcome, Refusal, Stored};
 
 /// A record that has passed every check.
 pub(super) struct Accept {
@@ -32,16 +32,30 @@ pub(super) struct Accept {
 
 impl ShardState {
     /// Applies one entry of commands. The only way state changes.
+    ///
+    /// # Panics
+    ///
+    /// Where [`ShardState::try_apply`] returns an error.
     pub fn apply(&mut self, index: LogIndex, payload: &Bytes) -> Applied {
+        self.try_apply(index, payload).unwrap_or_else(|malformed| panic!("{}", malformed.at(self.own.shard, index)))
+    }
+
+    /// Applies one entry of commands, unless it does not decode and the shard is above level 1. Then nothing has changed
+    /// and the replica must stop: a newer release may have applied the entry, and skipping it would assign other seq_ids.
+    pub fn try_apply(&mut self, index: LogIndex, payload: &Bytes) -> Result<Applied, Malformed> {
+        let checked = match codec::check(payload) {
+            Err(malformed) if self.own.level > Level::FIRST => return Err(malformed),
+            checked => checked,
+        };
         self.skip(index);
         let mut out = Applied::new(self.own.shard, index, self.own.time);
         debug_assert!(self.has_near(payload), "entry {index}: a key was not brought to memory");
-        match codec::check(payload) {
+        match checked {
             Ok(batch) => self.apply_batch(batch, &mut out),
             Err(_) => out.outcomes.push(Outcome::Refused(Refusal::Malformed)),
         }
         out.placed = std::mem::take(&mut self.placed);
-        out
+        Ok(out)
     }
 
     /// Notes an entry that carries no commands (blank, membership).
@@ -56,8 +70,10 @@ impl ShardState {
         out.outcomes.reserve_exact(batch.count as usize);
         out.records.reserve_exact(batch.send_count);
         let mut ahead = Ahead::new(batch.sends(), batch.send_count);
+        let is_alone = batch.count == 1;
         for (offset, view) in batch {
             let outcome = match view {
+                View::Other(Command::Level(_)) if !is_alone => Outcome::Refused(Refusal::Malformed),
                 View::Send(send) => self.send(&send, ahead.next(self), offset, out),
                 View::Other(command) => self.command(command, offset, out),
             };
@@ -83,12 +99,19 @@ impl ShardState {
         if self.own.history.is_none() && !matches!(command, Command::Init { .. }) {
             return Outcome::Refused(Refusal::WrongShard);
         }
+        if command.level() > self.own.level {
+            return Outcome::Refused(Refusal::NeedsUpgrade);
+        }
         let done = match command {
             Command::Send(_) => unreachable!("sends are applied in place"),
             Command::Init { history, incarnation, table_epoch, table } => {
                 Ok(self.init(history, incarnation, table_epoch, table))
             }
             Command::BeginHistory { history, incarnation } => self.begin_history(history, incarnation),
+            Command::Level(level) => {
+                self.own.level = self.own.level.max(level);
+                Ok(Outcome::Done)
+            }
             Command::ClaimName { name, looks, seed, request } => self.claim_name(name, looks, seed, request, out),
             Command::OpenSession { user, session, refresh_hash, expires, password } => {
                 self.open_session(user, session, refresh_hash, expires, password)

@@ -168,6 +168,7 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
         Command::Follow(_)
         | Command::Init { .. }
         | Command::BeginHistory { .. }
+        | Command::Level(_)
         | Command::Seal
         | Command::Merge { .. }
         | Command::Probe

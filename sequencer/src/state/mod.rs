@@ -86,7 +86,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::store::{NothingSealed, StateSource, Table};
-use crate::{Effect, Stored};
+use crate::{Effect, Level, Stored};
 use logstore::id::{
     BodyHash, Bucket, ClientMsgId, ConversationId, HistoryId, LogIndex, MediaId, SeqId, ShardId, TimeMs, UserId,
 };
@@ -238,6 +238,11 @@ impl ShardState {
     /// The history this shard belongs to, once `Init` is applied.
     pub fn history(&self) -> Option<HistoryId> {
         self.own.history
+    }
+
+    /// The format level: which commands, effects and rows this shard may write.
+    pub fn level(&self) -> Level {
+        self.own.level
     }
 
     /// The life of this shard's outbox; 0 before `Init`.

@@ -6,6 +6,7 @@
 use logstore::id::{BodyHash, Bucket, HistoryId, SeqId, ServerMsgId, ShardId, TimeMs, UserId};
 
 use super::{Erasures, Layout, Trimmed, Unfinished};
+use crate::Level;
 
 /// What a shard knows of itself.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -38,6 +39,8 @@ pub struct OwnRow {
     pub trimmed: Trimmed,
     /// What was begun and is not done.
     pub unfinished: Unfinished,
+    /// The format level.
+    pub level: Level,
     /// One bit a bucket.
     owned: Vec<u64>,
 }
@@ -68,6 +71,7 @@ impl OwnRow {
             erasures: Erasures::default(),
             trimmed: Trimmed::default(),
             unfinished: Unfinished::default(),
+            level: Level::FIRST,
             owned: vec![0; Bucket::COUNT / 64],
         }
     }

@@ -1,6 +1,7 @@
 //! Three sequencers in one process that reach each other over sockets.
 
 mod garbage;
+mod levels;
 
 use std::sync::Arc;
 use std::time::Duration;

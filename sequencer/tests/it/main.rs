@@ -9,6 +9,7 @@ mod cluster;
 mod cluster_clocks;
 mod codec;
 mod erased_again;
+mod levels;
 mod points;
 mod shard_around;
 mod shard_damage;

@@ -24,7 +24,7 @@ use crate::shard::proposer::work::Work;
 use crate::shard::proposer::{News, Proposer};
 use crate::shard::{Capacity, PipelineSlot};
 use crate::state::{AskedBy, asked_by, repeated as repeated_command};
-use crate::{BatchBuilder, Clock, Command, GroupChange, Outcome, Refusal, Send, Stored, encoded_len};
+use crate::{BatchBuilder, Clock, Command, GroupChange, Level, Outcome, Refusal, Send, Stored, encoded_len};
 
 /// How often it is looked whether this node still leads, while nothing is heard of an entry.
 const LOOK: Duration = Duration::from_millis(50);
@@ -282,6 +282,9 @@ impl ProposerTask {
         if let Some(refusal) = self.refusal.filter(|_| is_of_client(command)) {
             return Judgement::Answer(Err(refusal));
         }
+        if command.level() > Level::FIRST && command.level() > self.core.level() {
+            return Judgement::Answer(Ok(Outcome::Refused(Refusal::NeedsUpgrade)));
+        }
         let send = match command {
             Command::Send(send) => send,
             Command::GroupChange(change) => return self.judge_change(change),
@@ -417,7 +420,7 @@ impl ProposerTask {
 fn is_of_client(command: &Command) -> bool {
     use Command::{AckEffects, Effects, Erase, Erased, Init, Merge, Probe, Seal, Trim};
     let frees_room = matches!(command, Erase { .. } | Erased { .. } | Merge { .. } | Seal | Trim { .. });
-    !frees_room && !matches!(command, AckEffects { .. } | Effects { .. } | Init { .. } | Probe)
+    !frees_room && !matches!(command, AckEffects { .. } | Effects { .. } | Init { .. } | Command::Level(_) | Probe)
 }
 
 /// Commands without a pipeline are held together.
@@ -455,13 +458,17 @@ impl Making {
         self.is_empty() || self.builder.len() + work.counted().bytes <= self.bytes_max
     }
 
-    /// A command that is larger than any entry gets one of its own.
+    /// A command that is larger than any entry gets one of its own. So does a `Level`: an older release skips its whole entry.
     fn fits(&self, command: &Command) -> bool {
-        self.is_empty() || self.builder.len() + encoded_len(command) <= self.bytes_max
+        let may_share = !matches!(command, Command::Level(_));
+        self.is_empty() || (may_share && self.builder.len() + encoded_len(command) <= self.bytes_max)
     }
 
     fn push(&mut self, command: &Command) {
         self.builder.add(command);
+        if matches!(command, Command::Level(_)) {
+            self.bytes_max = 0;
+        }
     }
 
     fn push_undecided(&mut self, command: &Command, slot: Option<PipelineSlot>) {

@@ -109,7 +109,7 @@ impl Replica {
         while !self.core.is_ready(index, payload) {
             self.core.load_here().map_err(|source| Error::SealedState { shard, source })?;
         }
-        match self.core.apply(index, payload).applied.sealed {
+        match self.core.apply(index, payload)?.applied.sealed {
             Some(generation) => self.sealed(generation),
             None => Ok(()),
         }

@@ -167,7 +167,7 @@ impl Replica {
         wait.recv().unwrap().unwrap();
         for (id, payload) in ids.zip(&log.entries[from..]) {
             self.bring(id.index, payload);
-            let batch = self.core.apply(id.index, payload);
+            let batch = self.core.apply(id.index, payload).unwrap();
             outcomes.push((id.index, batch.applied.outcomes.clone()));
             if let Some(generation) = batch.applied.sealed {
                 let checkpoint = Checkpoint { sealed: raft_log_id_of(id), membership: Membership::default() };

@@ -13,6 +13,7 @@ mod group_edits;
 mod group_model;
 mod groups;
 mod imports;
+mod levels;
 mod lifetimes;
 mod log;
 mod media;

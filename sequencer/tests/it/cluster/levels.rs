@@ -1,0 +1,46 @@
+//! Format levels among three nodes.
+
+use sequencer::{Level, Outcome, Refusal, Sequencer};
+
+use super::{Cluster, Node};
+use crate::levels::of_level_2;
+use crate::world::until;
+
+fn sequencer(node: &Node) -> &Sequencer {
+    &node.up.as_ref().unwrap().0
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_node_refuses_a_command_above_the_level_whether_it_leads_or_not() {
+    let cluster = Cluster::up().await;
+    let group = cluster.group(1).await;
+    for node in &cluster.nodes {
+        assert_eq!(node.shard(group).execute(of_level_2()).await, Ok(Outcome::Refused(Refusal::NeedsUpgrade)));
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_was_away_gets_the_level_with_the_segments() {
+    let mut cluster = Cluster::up().await;
+    let group = cluster.group(1).await;
+    cluster.same().await;
+    cluster.nodes[2].stop().await;
+    // A journal that zeroes its files keeps no entries for a replica that is away.
+    let journals: Vec<_> = cluster.nodes[..2].iter().map(|node| node.up.as_ref().unwrap().1.clone()).collect();
+    journals.iter().for_each(|journal| journal.zero_recycled(true));
+    sequencer(&cluster.nodes[0]).raise_shards(Level::NEWEST).await.unwrap();
+    let raised_at = cluster.nodes[0].shard(group).applied();
+    for round in 0..3 {
+        cluster.nodes[0].send(group, round.to_string()).await;
+        cluster.seal_all().await;
+    }
+    let shard = cluster.nodes[0].shard(group).id();
+    let is_purged =
+        |journal: &logstore::Journal| journal.shard_log(shard).purged.is_some_and(|id| id.index >= raised_at);
+    until("the entry of the level is purged", || journals.iter().all(is_purged)).await;
+    cluster.nodes[2].start().await;
+    cluster.same().await;
+    assert_eq!(sequencer(&cluster.nodes[2]).level(), Level::NEWEST);
+    cluster.stop().await;
+}
