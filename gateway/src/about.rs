@@ -6,7 +6,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use logstore::id::{NodeId, TimeMs};
-use sequencer::Sequencer;
+use sequencer::{Level, Sequencer};
 use serde::{Deserialize, Serialize};
 
 use crate::config::{Config, RoleName};
@@ -101,6 +101,8 @@ impl About {
             version: VERSION.into(),
             disk_free_bytes: self.disk_free_bytes(),
             now_ms: now.0,
+            level: sequencer.level().0.into(),
+            known_level: Level::NEWEST.0.into(),
             shards: sequencer.shards().iter().map(|shard| convert::shard_info(&shard.status())).collect(),
             ..proto::NodeReport::default()
         }

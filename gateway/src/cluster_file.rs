@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use logstore::id::{HistoryId, NodeId};
-use sequencer::{ClusterNode, Peering};
+use sequencer::{ClusterNode, Level, Peering};
 use serde::{Deserialize, Serialize};
 
 use crate::data_dir::{DataDir, DataDirError, Identity, io, owner_of_this_process, write_synced};
@@ -27,6 +27,15 @@ pub struct ClusterFile {
     pub nodes: Vec<ClusterNode>,
 }
 
+/// What is known of a cluster only while it is being founded.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Founding {
+    /// The number of nodes it begins with.
+    pub(crate) wanted: u16,
+    /// The highest level that its founders so far know.
+    pub(crate) level: Level,
+}
+
 /// `cluster.toml` as it is written.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -37,6 +46,9 @@ struct Written {
     /// While it is being founded: nodes it begins with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     wanted: Option<u16>,
+    /// While it is being founded: the level it begins at, if that is above 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    level: Option<u16>,
     nodes: Vec<WrittenNode>,
 }
 
@@ -60,17 +72,30 @@ impl ClusterFile {
         ClusterFile { cluster: crate::new_data_dir::new_history(), shards, nodes }
     }
 
-    /// Makes a directory that of one of its nodes. One that is this node's already stays as it is.
+    /// Makes a directory that of one of its nodes, at the newest level. One that is this node's already stays as it is.
     pub fn found(&self, dir: &Path, node: NodeId, dev: bool, now: &str) -> Result<(), DataDirError> {
+        self.found_at(dir, node, Level::NEWEST, dev, now)
+    }
+
+    /// The same at a level that an older release can run, too.
+    pub fn found_at(&self, dir: &Path, node: NodeId, level: Level, dev: bool, now: &str) -> Result<(), DataDirError> {
         let held = DataDir::lock(dir, &owner_of_this_process(([127, 0, 0, 1], 0).into(), now))?;
-        self.found_in(&held, node, dev, now)
+        self.found_in(&held, node, level, dev, now)
     }
 
     /// The same of one that is locked already.
-    pub(crate) fn found_in(&self, held: &DataDir, node: NodeId, dev: bool, now: &str) -> Result<(), DataDirError> {
+    pub(crate) fn found_in(
+        &self,
+        held: &DataDir,
+        node: NodeId,
+        level: Level,
+        dev: bool,
+        now: &str,
+    ) -> Result<(), DataDirError> {
         let dir = held.path();
         let key = self.nodes.iter().find(|one| one.node == node).map(|one| one.key);
-        let identity = Identity { node, history: self.cluster, dev, created: now.into(), restored_from: None, key };
+        let identity =
+            Identity { node, history: self.cluster, dev, created: now.into(), restored_from: None, key, level };
         match held.known_identity()? {
             Some(known) if (known.node, known.history, known.key) == (node, self.cluster, key) => Ok(()),
             Some(_) => Err(bad(&dir.join(CLUSTER_FILE), "the directory is that of another node")),
@@ -87,8 +112,8 @@ impl ClusterFile {
     }
 
     /// What a file says of a cluster that is being founded, and with how many nodes it begins.
-    pub(crate) fn read_founding(path: &Path) -> Result<Option<(ClusterFile, u16)>, DataDirError> {
-        let wanted = |(file, wanted): (ClusterFile, Option<u16>)| {
+    pub(crate) fn read_founding(path: &Path) -> Result<Option<(ClusterFile, Founding)>, DataDirError> {
+        let wanted = |(file, wanted): (ClusterFile, Option<Founding>)| {
             Ok((file, wanted.ok_or_else(|| bad(path, "it does not say how many nodes are wanted"))?))
         };
         read(path)?.map(wanted).transpose()
@@ -110,8 +135,8 @@ impl ClusterFile {
         write_synced(&path, self.text(None).as_bytes()).map_err(io("write", &path))
     }
 
-    /// As it is written; `wanted`: it is being founded with so many nodes.
-    pub(crate) fn text(&self, wanted: Option<u16>) -> String {
+    /// As it is written; with `founding`, as `founding.toml`.
+    pub(crate) fn text(&self, founding: Option<Founding>) -> String {
         let node = |one: &ClusterNode| WrittenNode {
             node: one.node.0,
             address: one.address.clone(),
@@ -121,7 +146,8 @@ impl ClusterFile {
             format: FORMAT,
             cluster: format!("{:032x}", self.cluster.0),
             shards: self.shards,
-            wanted,
+            wanted: founding.map(|founding| founding.wanted),
+            level: founding.filter(|founding| founding.level > Level::FIRST).map(|founding| founding.level.0),
             nodes: self.nodes.iter().map(node).collect(),
         };
         let body = toml::to_string(&written).expect("plain data with its lists last");
@@ -129,14 +155,16 @@ impl ClusterFile {
     }
 }
 
-fn read(path: &Path) -> Result<Option<(ClusterFile, Option<u16>)>, DataDirError> {
+fn read(path: &Path) -> Result<Option<(ClusterFile, Option<Founding>)>, DataDirError> {
     let text = match std::fs::read_to_string(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         text => text.map_err(io("read", path))?,
     };
     let written: Written = toml::from_str(&text).map_err(|error| bad(path, error.message()))?;
-    let wanted = written.wanted;
-    written.checked().map(|file| Some((file, wanted))).map_err(|why| bad(path, &why))
+    // This build is one of the founders, too.
+    let level = written.level.map_or(Level::FIRST, Level).clamp(Level::FIRST, Level::NEWEST);
+    let founding = written.wanted.map(|wanted| Founding { wanted, level });
+    written.checked().map(|file| Some((file, founding))).map_err(|why| bad(path, &why))
 }
 
 impl Written {

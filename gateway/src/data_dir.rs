@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! DATA/skein.lock       locked while a node runs; says who that is
-//! DATA/node.toml        format version, node, history; written once
+//! DATA/node.toml        format version, level, node, history; only an upgrade changes it
 //! DATA/cluster.toml     of a node of a cluster: who the others are
 //! DATA/keys/*.pem       see auth/
 //! DATA/journal/         see logstore
@@ -18,12 +18,18 @@ use std::path::{Path, PathBuf};
 
 use logstore::id::{HistoryId, NodeId};
 use logstore::io::private;
+use sequencer::Level;
 use serde::{Deserialize, Serialize};
 
 /// The newest layout of a data directory this program knows.
-pub const FORMAT: u32 = 2;
-/// That of a node alone, which earlier programs know.
+pub const FORMAT: u32 = format_at(Level::NEWEST);
+/// That of a node alone at level 1, which earlier programs know.
 const FORMAT_ALONE: u32 = 1;
+
+/// Each level has a format of its own, because the format is what every older release checks first.
+const fn format_at(level: Level) -> u32 {
+    level.0 as u32 + 1
+}
 
 pub(crate) const LOCK_FILE: &str = "skein.lock";
 pub(crate) const NODE_FILE: &str = "node.toml";
@@ -59,6 +65,8 @@ pub struct Identity {
     pub restored_from: Option<HistoryId>,
     /// Of a node of a cluster: by this the others tell it from another directory with its number.
     pub key: Option<u128>,
+    /// The format level: a build that knows only lower ones refuses the directory.
+    pub level: Level,
 }
 
 /// Who holds a data directory, as its lock file says.
@@ -149,6 +157,8 @@ impl Owner {
 #[derive(Serialize, Deserialize)]
 struct NodeFile {
     format: u32,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    level: Option<u16>,
     node: u64,
     history: String,
     dev: bool,
@@ -233,28 +243,44 @@ impl DataDir {
         }
         // The first node of a cluster is 1; the history is new, so a random number nobody else has.
         let history = crate::new_data_dir::new_history();
-        let identity = Identity { node: NodeId(1), history, dev, created: now.into(), restored_from: None, key: None };
+        let identity = Identity {
+            node: NodeId(1),
+            history,
+            dev,
+            created: now.into(),
+            restored_from: None,
+            key: None,
+            level: Level::NEWEST,
+        };
         self.write_identity(&identity)?;
         Ok(identity)
     }
 
     /// Makes the directory this node's.
     pub(crate) fn write_identity(&self, identity: &Identity) -> Result<(), DataDirError> {
-        let hex = |history: HistoryId| format!("{:032x}", history.0);
-        let file = NodeFile {
-            format: if identity.key.is_some() { FORMAT } else { FORMAT_ALONE },
-            node: identity.node.0,
-            history: hex(identity.history),
-            dev: identity.dev,
-            created: identity.created.clone(),
-            restored_from: identity.restored_from.map(hex),
-            key: identity.key.map(|key| format!("{key:032x}")),
-        };
-        let body = toml::to_string(&file).expect("a NodeFile is plain data");
-        let text = format!("# Which node this data directory is. Written once; not to be edited.\n{body}");
-        let path = self.path.join(NODE_FILE);
-        write_synced(&path, text.as_bytes()).map_err(io("write", &path))
+        write_identity(&self.path, identity)
     }
+}
+
+/// Writes `node.toml` in a directory that the caller has locked. At level 1 these are the bytes of the first release.
+pub(crate) fn write_identity(dir: &Path, identity: &Identity) -> Result<(), DataDirError> {
+    let hex = |history: HistoryId| format!("{:032x}", history.0);
+    let level = Some(identity.level).filter(|level| *level > Level::FIRST);
+    let file = NodeFile {
+        format: if identity.key.is_some() || level.is_some() { format_at(identity.level) } else { FORMAT_ALONE },
+        level: level.map(|level| level.0),
+        node: identity.node.0,
+        history: hex(identity.history),
+        dev: identity.dev,
+        created: identity.created.clone(),
+        restored_from: identity.restored_from.map(hex),
+        key: identity.key.map(|key| format!("{key:032x}")),
+    };
+    let body = toml::to_string(&file).expect("a NodeFile is plain data");
+    let written = if level.is_some() { "Only an upgrade changes it" } else { "Written once" };
+    let text = format!("# Which node this data directory is. {written}; not to be edited.\n{body}");
+    let path = dir.join(NODE_FILE);
+    write_synced(&path, text.as_bytes()).map_err(io("write", &path))
 }
 
 /// The node that a directory is, if it is one.
@@ -282,10 +308,14 @@ fn read_identity(dir: &Path, path: &Path, file: &File) -> Result<Identity, DataD
     if file.node == 0 || history == 0 {
         return Err(bad("node and history are never 0".into()));
     }
+    let level = file.level.map_or(Level::FIRST, Level);
+    if format.max(format_at(Level::FIRST)) != format_at(level) {
+        return Err(bad(format!("format {format} is not that of level {level}")));
+    }
     let restored_from = file.restored_from.as_deref().map(number).transpose()?.map(HistoryId);
     let key = file.key.as_deref().map(number).transpose()?;
     let (node, history) = (NodeId(file.node), HistoryId(history));
-    Ok(Identity { node, history, dev: file.dev, created: file.created, restored_from, key })
+    Ok(Identity { node, history, dev: file.dev, created: file.created, restored_from, key, level })
 }
 
 /// Locks a directory's lock file together with others who look; `None` if there is none, so that no node has ever run there.
@@ -399,6 +429,25 @@ mod tests {
     }
 
     #[test]
+    fn a_new_directory_has_the_newest_level_and_a_format_that_the_first_release_refuses() {
+        let dir = tempfile::tempdir().unwrap();
+        let data = DataDir::lock(dir.path(), &owner()).unwrap();
+        let identity = data.identity(true, "now").unwrap();
+        assert_eq!(identity.level, Level::NEWEST);
+        for (level, key, head) in [
+            (Level::FIRST, None, "format = 1\nnode = 1\n"),
+            (Level::FIRST, Some(7), "format = 2\nnode = 1\n"),
+            (Level::SECOND, None, "format = 3\nlevel = 2\nnode = 1\n"),
+            (Level::SECOND, Some(7), "format = 3\nlevel = 2\nnode = 1\n"),
+        ] {
+            let identity = Identity { level, key, ..identity.clone() };
+            data.write_identity(&identity).unwrap();
+            assert!(std::fs::read_to_string(dir.path().join(NODE_FILE)).unwrap().contains(head), "{head}");
+            assert_eq!(data.known_identity().unwrap(), Some(identity));
+        }
+    }
+
+    #[test]
     fn a_newer_format_is_refused_with_its_number_whatever_else_it_says() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join(NODE_FILE), format!("format = {}\nnodes = [\"all new\"]\n", FORMAT + 1))
@@ -416,6 +465,8 @@ mod tests {
             "format = 1\n",
             "format = -1\n",
             "format = 1\nnode = 0\nhistory = \"1\"\ndev = true\ncreated = \"\"\n",
+            "format = 1\nlevel = 2\nnode = 1\nhistory = \"1\"\ndev = true\ncreated = \"\"\n",
+            "format = 3\nnode = 1\nhistory = \"1\"\ndev = true\ncreated = \"\"\n",
             "\u{0}",
         ] {
             let dir = tempfile::tempdir().unwrap();

@@ -8,7 +8,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use logstore::id::TimeMs;
-use sequencer::Sequencer;
+use parking_lot::Mutex;
+use sequencer::{Level, Sequencer};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -37,6 +38,35 @@ pub(crate) struct Heard {
     pub(crate) connections: u64,
     /// Taken from clients and given to them.
     pub(crate) messages_per_second: u64,
+    /// The highest format level that its build knows.
+    pub(crate) known_level: Level,
+}
+
+/// The gateways that follow this core now. Their levels are asked for, not logged: they matter before an upgrade, when
+/// the log must hold only what the first release writes.
+#[derive(Default)]
+pub(crate) struct Followers(Mutex<Vec<watch::Receiver<Option<Heard>>>>);
+
+impl Followers {
+    fn add(&self, heard: watch::Receiver<Option<Heard>>) {
+        let mut followers = self.0.lock();
+        followers.retain(follows);
+        followers.push(heard);
+    }
+
+    /// The level that each has stated.
+    pub(crate) fn levels(&self) -> Vec<proto::GatewayLevel> {
+        let level = |heard: &Heard| proto::GatewayLevel {
+            address: heard.address.to_string(),
+            known_level: heard.known_level.0.into(),
+        };
+        let followers = self.0.lock();
+        followers.iter().filter(|heard| follows(heard)).filter_map(|heard| heard.borrow().as_ref().map(level)).collect()
+    }
+}
+
+fn follows(heard: &watch::Receiver<Option<Heard>>) -> bool {
+    heard.has_changed().is_ok()
 }
 
 /// What is said of it in the cluster, under the address where clients connect.
@@ -86,10 +116,12 @@ fn told(sequencer: &Sequencer) -> Vec<(String, Known)> {
     gateways.collect()
 }
 
-/// The gateways that are there, as far as this node has heard.
-pub(crate) fn report(sequencer: &Sequencer, now: TimeMs) -> Vec<proto::GatewayReport> {
+/// The gateways that are there, as far as this node has heard, with the levels that `nodes` report of them.
+pub(crate) fn report(sequencer: &Sequencer, now: TimeMs, nodes: &[proto::NodeReport]) -> Vec<proto::GatewayReport> {
+    let levels = nodes.iter().flat_map(|node| &node.gateways);
     let there = told(sequencer).into_iter().filter(|(_, known)| !known.is_gone(now));
     let report = |(address, known): (String, Known)| proto::GatewayReport {
+        known_level: levels.clone().find(|one| one.address == address).map_or(0, |one| one.known_level),
         address,
         version: known.version,
         node: known.node,
@@ -101,6 +133,9 @@ pub(crate) fn report(sequencer: &Sequencer, now: TimeMs) -> Vec<proto::GatewayRe
 
 /// Has every node know a gateway as long as something may be heard of it, then takes that back.
 pub(crate) async fn make_known(core: Weak<LocalCore>, mut heard: watch::Receiver<Option<Heard>>) {
+    if let Some(core) = core.upgrade() {
+        core.followers.add(heard.clone());
+    }
     while heard.changed().await.is_ok() {
         let (said, core) = (heard.borrow_and_update().clone(), core.upgrade());
         let (Some(said), Some(core)) = (said, core) else { continue };

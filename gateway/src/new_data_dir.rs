@@ -9,6 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use logstore::id::{HistoryId, NodeId};
+use sequencer::{Level, sealed_level};
 
 use crate::data_dir::{DataDir, DataDirError, Identity, NODE_FILE, Owner, io, write_synced};
 
@@ -66,10 +67,11 @@ impl NewDataDir {
     }
 
     /// Everything else is there and synced: makes it a node's directory. Of what was restored the history is new, and it is
-    /// said which one it comes from.
+    /// said which one it comes from. A restored directory keeps the level of its segments; any other has the newest.
     pub fn finish(self, dev: bool, now: &str, restored_from: Option<HistoryId>) -> Result<Identity, DataDirError> {
         let history = new_history();
-        let identity = Identity { node: NodeId(1), history, dev, created: now.into(), restored_from, key: None };
+        let level = restored_from.map_or(Level::NEWEST, |_| sealed_level(&logstore::io::read_only(self.path())));
+        let identity = Identity { node: NodeId(1), history, dev, created: now.into(), restored_from, key: None, level };
         self.finish_as(identity)
     }
 

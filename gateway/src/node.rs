@@ -18,7 +18,7 @@ use futures::future::BoxFuture;
 use logstore::id::NodeId;
 use logstore::io::Written;
 use logstore::{Executor, Journal, JournalOptions};
-use sequencer::{Clock, Peering, Sequencer, SequencerOptions, Startup, SystemClock};
+use sequencer::{Clock, NodeLevel, Peering, Sequencer, SequencerOptions, Startup, SystemClock};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -44,6 +44,7 @@ mod crowded;
 mod error;
 mod founding;
 mod keys;
+mod level;
 mod media;
 mod port;
 mod probe;
@@ -95,6 +96,7 @@ enum Held {
 struct Ready {
     config: Config,
     identity: Identity,
+    level: NodeLevel,
     lock: Held,
     tokens: Arc<NodeTokens>,
     tls: Option<Arc<tokio_rustls::rustls::ServerConfig>>,
@@ -200,11 +202,13 @@ impl Node {
                 let peering = Peering { tls: peer_tls, ..peering };
                 let options = SequencerOptions { shards: file.shards, ..options };
                 tracing::info!(node = ready.identity.node.0, "waits for a majority of the cluster's nodes");
-                Sequencer::open_among_reporting(options, peering, port.listen()?, opened, clock, &startup).await
+                let (level, listener) = (ready.level.clone(), port.listen()?);
+                Sequencer::open_among_reporting(options, peering, level, listener, opened, clock, &startup).await
             }
         };
         let sequencer = sequencer.map_err(|error| error::from_sequencer(error, &ready.config.data_dir))?;
         refuse_other_history(sequencer.history(), &ready.identity, &ready.config.data_dir)?;
+        level::settle(&ready.level, &sequencer).await?;
         ready.serve(journal, written, sequencer).await
     }
 
@@ -291,6 +295,7 @@ impl Ready {
         let (tokens, clock) = (Arc::new(tokens), Arc::new(SystemClock));
         let among = None;
         Ok(Ready {
+            level: level::of_directory(&config.data_dir, &identity),
             config,
             identity,
             lock,
@@ -395,6 +400,8 @@ impl Ready {
             exports: Arc::default(),
             hooks: Hooks::start(sequencer.clone(), Arc::new(Receivers::open(config, clock)?)),
             about,
+            level: self.level.clone(),
+            followers: Default::default(),
             gateway: Default::default(),
         }))
     }

@@ -34,9 +34,11 @@ pub use command::{
 pub use error::{Error, Result};
 pub use level::Level;
 pub use outcome::{Applied, CommittedRecord, CursorMoved, Kept, Outcome, Refusal, Stored};
-pub use rpc::{Answers, Applicant, ClusterNode, NoPlace, PeerTls, Peering, Register, ask_for_place, give_places};
+pub use rpc::{
+    Answers, Applicant, ClusterNode, NoPlace, NodeLevel, PeerTls, Peering, Register, ask_for_place, give_places,
+};
 pub use runtime::{Machine, Simulation};
-pub use sealed_history::sealed_history;
+pub use sealed_history::{sealed_history, sealed_level, sealed_level_of};
 pub use shard::{
     Capacity, CompactPlan, Cut, Pause, PipelineSlot, Proposal, ProposalResult, Record, Sequencer, SequencerOptions,
     Shard, ShardStatus, Startup, Survey, TailBatch, TailReader, TailStep,

@@ -1,4 +1,4 @@
-//! Whose log a data directory holds, as its newest segments say: found before anything is opened for writing.
+//! Whose log a data directory holds, and at which level, as its newest segments say: found before anything is opened for writing.
 //!
 //! What always holds: nothing is changed. What is damaged says nothing here: whoever opens the shard names it.
 
@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use logstore::id::{HistoryId, ShardId};
 use logstore::io::Disk;
-use logstore::segment::BlockCache;
+use logstore::segment::{BlockCache, Segment};
 use logstore::{Manifest, SegmentSet};
 
-use crate::state::Key;
+use crate::Level;
+use crate::state::{Key, OwnRow};
 use crate::store::Row;
 
 /// Where a directory a shard lies.
@@ -17,16 +18,34 @@ const SEGMENTS: &str = "segments";
 
 /// The history that the newest segment of a shard says, of the first that has one; `None` if none is sealed. Reads one segment as a rule.
 pub fn sealed_history(disk: &Arc<dyn Disk>) -> Option<HistoryId> {
-    let shards = disk.list_dirs(SEGMENTS).ok()?;
-    shards.iter().filter_map(|name| name.parse().ok()).find_map(|shard| of_shard(disk, ShardId(shard)))
+    own_rows(disk).find_map(|own| own.history)
 }
 
-fn of_shard(disk: &Arc<dyn Disk>, shard: ShardId) -> Option<HistoryId> {
+/// The highest level that the newest segment of any shard states.
+pub fn sealed_level(disk: &Arc<dyn Disk>) -> Level {
+    own_rows(disk).map(|own| own.level).max().unwrap_or_default()
+}
+
+/// The level that the newest of these segments states; `None` if there is none, or if it cannot be read.
+pub fn sealed_level_of(set: &SegmentSet) -> Option<Level> {
+    own_row(set.segments().last()?).map(|own| own.level)
+}
+
+fn own_rows(disk: &Arc<dyn Disk>) -> impl Iterator<Item = OwnRow> {
+    let shards = disk.list_dirs(SEGMENTS).unwrap_or_default();
+    shards.into_iter().filter_map(|name| of_shard(disk, ShardId(name.parse().ok()?)))
+}
+
+fn of_shard(disk: &Arc<dyn Disk>, shard: ShardId) -> Option<OwnRow> {
     let manifest = Manifest::load(&**disk, shard).ok()??;
     let newest = SegmentSet::open_listed(disk, manifest.segments().last()?, &Arc::new(BlockCache::new(0))).ok()?;
-    let value = newest.delta_get(&Key::Shard.encode()).ok()???;
+    own_row(&newest)
+}
+
+fn own_row(segment: &Segment) -> Option<OwnRow> {
+    let value = segment.delta_get(&Key::Shard.encode()).ok()???;
     match Row::decode(&Key::Shard, &value).ok()? {
-        Row::Shard(row) => row.own.history,
+        Row::Shard(row) => Some(row.own),
         _ => None,
     }
 }

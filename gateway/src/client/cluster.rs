@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use logstore::id::{NodeId, ShardId};
+use sequencer::Level;
 
 use super::convert::{all, shard_id};
 use super::{Connection, Error, Shard};
+use crate::wire::convert::level;
 use crate::wire::operation::Operation;
 use crate::wire::proto;
 
@@ -32,6 +34,34 @@ pub struct NodeReport {
     pub shards: Vec<Shard>,
     /// Of clients, to the node itself.
     pub connections: u64,
+    /// Its format levels, if it answered.
+    pub levels: Option<NodeLevels>,
+}
+
+/// The format levels of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NodeLevels {
+    /// The lowest level that its replicas have applied.
+    pub applied: Level,
+    /// The level of its data directory: a build that knows less cannot run on it.
+    pub directory: Level,
+    /// The highest level that its build knows.
+    pub known: Level,
+}
+
+/// The result of an upgrade, or of its dry run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Upgrade {
+    /// The lowest level of a shard before.
+    pub from: Level,
+    /// The level that it leads to.
+    pub to: Level,
+    /// What the levels in between add, in words.
+    pub adds: Vec<String>,
+    /// Why it is refused, in words. If there are any, nothing was changed.
+    pub obstacles: Vec<String>,
 }
 
 /// What the cluster knows of a gateway that is a process of its own.
@@ -47,6 +77,8 @@ pub struct GatewayReport {
     pub connections: u64,
     /// Taken from clients and given to them.
     pub messages_per_second: u64,
+    /// The highest format level that its build knows, if the node that it follows reports that.
+    pub known_level: Option<Level>,
 }
 
 /// What became of a lead that was to move.
@@ -70,6 +102,14 @@ impl Connection {
         Ok((all(report.nodes)?, report.gateways.into_iter().map(GatewayReport::from).collect()))
     }
 
+    /// Raises the cluster, or a node alone, to the newest format level. The nodes in `without` need not answer.
+    pub async fn upgrade_cluster(&self, without: &[NodeId], dry_run: bool) -> Result<Upgrade, Error> {
+        let body = proto::UpgradeCluster { without: without.iter().map(|node| node.0).collect(), dry_run };
+        let proto::UpgradedCluster { from_level, to_level, adds, obstacles } =
+            self.call(Operation::UpgradeCluster, &body).await?;
+        Ok(Upgrade { from: level(from_level), to: level(to_level), adds, obstacles })
+    }
+
     /// Has `to` (none: the other nodes in turn) lead these shards, or all that `from` leads.
     pub async fn transfer_leads(
         &self,
@@ -88,7 +128,13 @@ impl TryFrom<proto::NodeReport> for NodeReport {
     type Error = Error;
 
     fn try_from(report: proto::NodeReport) -> Result<NodeReport, Error> {
+        let levels = NodeLevels {
+            applied: level(report.level),
+            directory: level(report.directory_level),
+            known: level(report.known_level),
+        };
         Ok(NodeReport {
+            levels: report.unreachable.is_empty().then_some(levels),
             node: NodeId(report.node),
             address: report.address,
             unreachable: Some(report.unreachable).filter(|why| !why.is_empty()),
@@ -111,6 +157,7 @@ impl From<proto::GatewayReport> for GatewayReport {
             node: NodeId(report.node),
             connections: report.connections,
             messages_per_second: report.messages_per_second,
+            known_level: (report.known_level > 0).then(|| level(report.known_level)),
         }
     }
 }

@@ -31,7 +31,7 @@ mod types;
 pub use backoff::Backoff;
 pub use bots::{Bot, BotKey, BotWebhook};
 pub use changes::{MessageChange, Reactor};
-pub use cluster::{GatewayReport, NodeReport, TransferredLead};
+pub use cluster::{GatewayReport, NodeLevels, NodeReport, TransferredLead, Upgrade};
 pub use connection::{Connection, Options, Reply};
 pub use error::{Error, Refusal, TlsProblem};
 pub use event::{Event, Progress};

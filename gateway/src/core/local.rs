@@ -11,7 +11,7 @@ use fanout::tail::{Announcement, Device, Listener, Tails};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use logstore::id::{ConnectionId, HistoryId, ShardId, TimeMs, UserId};
-use sequencer::{Clock, Sequencer};
+use sequencer::{Clock, NodeLevel, Sequencer};
 
 use super::exports::Exports;
 use super::{Answer, Core, Missed, Positions, Unannounced};
@@ -19,6 +19,7 @@ use crate::about::About;
 use crate::auth::Admission;
 use crate::config::Deletion;
 use crate::connection::{Caller, Connection};
+use crate::known_gateway::Followers;
 use crate::operation;
 use crate::session::{Gateway, Tokens};
 use crate::wire::convert;
@@ -43,6 +44,10 @@ pub(crate) struct LocalCore {
     pub(crate) exports: Arc<Exports>,
     pub(crate) hooks: Arc<Hooks>,
     pub(crate) about: About,
+    /// The level in `node.toml`.
+    pub(crate) level: NodeLevel,
+    /// The gateways of other processes.
+    pub(crate) followers: Followers,
     /// The one in this process.
     pub(crate) gateway: OnceLock<Weak<Gateway>>,
 }

@@ -15,6 +15,7 @@ use super::proto;
 use crate::core::LocalCore;
 use crate::known_gateway::{Heard, make_known};
 use crate::session::Gateway;
+use crate::wire::convert;
 
 /// Clients come by the minute, not by the second: whoever chooses a gateway by its load is right enough.
 const SAY_EVERY: Duration = Duration::from_secs(3);
@@ -53,6 +54,7 @@ impl Says {
             connections: gateway.connections() as u64,
             messages_per_second,
             knows_crowds: true,
+            known_level: sequencer::Level::NEWEST.0.into(),
         })
     }
 }
@@ -87,8 +89,8 @@ fn read(follow: proto::Follow, from: Option<SocketAddr>) -> Option<Heard> {
     if let Some(from) = from.filter(|_| address.ip().is_unspecified()) {
         address.set_ip(from.ip());
     }
-    let proto::Follow { version, connections, messages_per_second, .. } = follow;
-    Some(Heard { address, version, connections, messages_per_second })
+    let proto::Follow { version, connections, messages_per_second, known_level, .. } = follow;
+    Some(Heard { address, version, connections, messages_per_second, known_level: convert::level(known_level) })
 }
 
 #[cfg(test)]

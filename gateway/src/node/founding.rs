@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use logstore::id::{HistoryId, NodeId};
-use sequencer::{Applicant, NoPlace, PeerTls, Register, ask_for_place, give_places};
+use sequencer::{Applicant, Level, NoPlace, PeerTls, Register, ask_for_place, give_places};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -21,7 +21,7 @@ use super::checks::check;
 use super::port::Port;
 use super::status::StatusSource;
 use super::{Front, StartError, keys};
-use crate::cluster_file::{ClusterFile, NODES_MAX};
+use crate::cluster_file::{ClusterFile, Founding, NODES_MAX};
 use crate::config::Config;
 use crate::data_dir::{DataDir, DataDirError, io, owner_of_this_process, write_synced};
 use crate::http::StatusPage;
@@ -64,7 +64,8 @@ pub fn found_cluster(config: &Config, wanted: u16, now: &str) -> Result<ClusterF
         ));
     }
     let plan = ClusterFile::plan(config.shards, &[address]);
-    write_synced(&path, plan.text(Some(wanted)).as_bytes()).map_err(io("write", &path))?;
+    write_synced(&path, plan.text(Some(Founding { wanted, level: Level::NEWEST })).as_bytes())
+        .map_err(io("write", &path))?;
     Ok(plan)
 }
 
@@ -86,9 +87,9 @@ pub(super) async fn cluster_of(
     let (founding, is_joining) =
         (ClusterFile::read_founding(&dir.join(FOUNDING_FILE))?, dir.join(JOINING_FILE).exists());
     let (register, key) = match founding {
-        Some((plan, wanted)) => {
-            let what = format!("all {wanted} nodes to join the new cluster; start the others with --join");
-            waiting_for(config, what, give(config, plan, wanted, tls)).await?
+        Some((plan, founding)) => {
+            let what = format!("all {} nodes to join the new cluster; start the others with --join", founding.wanted);
+            waiting_for(config, what, give(config, plan, founding, tls)).await?
         }
         None if !config.cluster.join.is_empty() => {
             refuse_used(lock)?;
@@ -106,7 +107,7 @@ pub(super) async fn cluster_of(
     let node =
         register.node(key).ok_or_else(|| StartError::new("the list of nodes is without this one", "report this"))?;
     let plan = ClusterFile { cluster: register.cluster, shards: register.shards, nodes: register.nodes };
-    plan.found_in(lock, node, config.dev, now)?;
+    plan.found_in(lock, node, register.level, config.dev, now)?;
     forget(dir)?;
     Ok(Some(plan))
 }
@@ -130,17 +131,17 @@ async fn waiting_for<T>(
 async fn give(
     config: &Config,
     plan: ClusterFile,
-    wanted: u16,
+    Founding { wanted, level }: Founding,
     tls: Option<&PeerTls>,
 ) -> Result<(Register, u128), StartError> {
     let first = plan.nodes.first().cloned();
     let first = first.ok_or_else(|| StartError::new("founding.toml names no node", "found the cluster once more"))?;
-    let register = Register { cluster: plan.cluster, shards: plan.shards, wanted, nodes: plan.nodes };
+    let register = Register { cluster: plan.cluster, shards: plan.shards, wanted, nodes: plan.nodes, level };
     let path = config.data_dir.join(FOUNDING_FILE);
     let keep = move |register: &Register| {
         let nodes = register.nodes.clone();
         let plan = ClusterFile { cluster: register.cluster, shards: register.shards, nodes };
-        write_synced(&path, plan.text(Some(register.wanted)).as_bytes())
+        write_synced(&path, plan.text(Some(Founding { wanted: register.wanted, level: register.level })).as_bytes())
     };
     let listener = Port::bind(config.cluster.listen, "cluster.listen")?.listen()?;
     let given = give_places(listener, register, first.node, keys::fingerprint(config)?, tls.cloned(), keep).await;

@@ -90,17 +90,31 @@ pub(super) async fn ask_each<T: Message + Default>(
 
 pub(super) async fn look(core: &LocalCore, body: Bytes) -> Answer {
     let request: proto::LookAtCluster = parse(body)?;
-    let here = core.about().report(core.sequencer(), core.now());
-    let here = proto::NodeReport { connections: core.connections() as u64, ..here };
-    let (mut nodes, mut gateways) = (Vec::new(), Vec::new());
-    if !request.here_only {
-        gateways = known_gateway::report(core.sequencer(), core.now());
-        let others = core.sequencer().nodes().into_iter().filter(|other| other.node.0 != here.node);
-        nodes = join_all(others.map(|other| look_at(core, other))).await;
+    if request.here_only {
+        return Ok(encode(&proto::ClusterReport { nodes: vec![report_here(core)], gateways: Vec::new() }));
     }
+    let nodes = reports(core).await;
+    let gateways = known_gateway::report(core.sequencer(), core.now(), &nodes);
+    Ok(encode(&proto::ClusterReport { nodes, gateways }))
+}
+
+/// The report of every node, by number.
+pub(super) async fn reports(core: &LocalCore) -> Vec<proto::NodeReport> {
+    let here = report_here(core);
+    let others = core.sequencer().nodes().into_iter().filter(|other| other.node.0 != here.node);
+    let mut nodes = join_all(others.map(|other| look_at(core, other))).await;
     nodes.push(here);
     nodes.sort_by_key(|node| node.node);
-    Ok(encode(&proto::ClusterReport { nodes, gateways }))
+    nodes
+}
+
+fn report_here(core: &LocalCore) -> proto::NodeReport {
+    proto::NodeReport {
+        connections: core.connections() as u64,
+        directory_level: core.level.get().0.into(),
+        gateways: core.followers.levels(),
+        ..core.about().report(core.sequencer(), core.now())
+    }
 }
 
 async fn look_at(core: &LocalCore, ClusterNode { node, address, .. }: ClusterNode) -> proto::NodeReport {

@@ -21,6 +21,7 @@ mod presence;
 mod read_only;
 mod receipt;
 mod removal;
+mod upgrade;
 mod watching;
 mod webhook;
 
@@ -170,6 +171,7 @@ async fn answer_any(core: &LocalCore, caller: Caller, operation: Operation, body
         Operation::LookImport => live_import::look(core, body).await,
         Operation::LookAtCluster => cluster::look(core, body).await,
         Operation::TransferLeads => cluster::transfer(core, body).await,
+        Operation::UpgradeCluster => upgrade::upgrade(core, body).await,
         Operation::SetWebhook => webhook::set(core, body).await,
         Operation::ListWebhooks => webhook::list(core),
         Operation::ReplayWebhook => webhook::replay(core, body).await,

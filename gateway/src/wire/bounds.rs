@@ -30,6 +30,7 @@ const BOUNDS: &[(&str, &[&str])] = &[
             "EraseUser.name",
             "ImportSteps.batch",
             "TransferLeads.shards",
+            "UpgradeCluster.without",
             "ReadExport.path",
             "ReplayWebhook.name",
             "ReplayWebhook.position",

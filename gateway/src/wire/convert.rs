@@ -415,6 +415,11 @@ pub fn shard_info(status: &ShardStatus) -> proto::ShardInfo {
     }
 }
 
+/// A format level as a node or gateway states it. The first release states none, which means level 1.
+pub fn level(number: u32) -> sequencer::Level {
+    sequencer::Level(u16::try_from(number).unwrap_or(u16::MAX)).max(sequencer::Level::FIRST)
+}
+
 /// What is wrong with a shard, if anything is.
 pub fn shard_troubles(shard: ShardId, troubles: Vec<String>) -> Option<proto::ShardTroubles> {
     (!troubles.is_empty()).then(|| proto::ShardTroubles { shard: slot(shard), troubles })

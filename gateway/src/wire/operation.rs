@@ -432,6 +432,8 @@ operations! {
         LookAtCluster = 940, "admin.look_at_cluster", LookAtCluster => ClusterReport, Admin, Reads;
         /// When each has moved or is refused.
         TransferLeads = 941, "admin.transfer_leads", TransferLeads => TransferredLeads, Admin, Once;
+        /// When every shard is at the new level.
+        UpgradeCluster = 942, "admin.upgrade_cluster", UpgradeCluster => UpgradedCluster, Admin, Repeats;
         SetWebhook = 950, "webhook.set", SetWebhook => WebhookList, Admin, Repeats,
             refuses TooLong LimitReached,
             limits webhook_name_bytes webhook_text_bytes webhooks;

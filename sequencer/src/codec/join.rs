@@ -4,12 +4,15 @@
 //! applicant     version u8 | 0 u8 | key u128 | address text | common text
 //! register      version u8 | 0 u8 | cluster u128 | shards u16 | wanted u16 | count u32 x (node u64 | key u128 | address text)
 //! ```
+//!
+//! The level of a register travels in a header, because the first release refuses bytes that it does not know.
 
 use bytes::{Bytes, BytesMut};
 use logstore::id::{HistoryId, NodeId};
 
 use super::Malformed;
 use super::field::{Fields, Sink};
+use crate::Level;
 use crate::rpc::{Applicant, ClusterNode, Register};
 
 const VERSION: u8 = 1;
@@ -55,7 +58,7 @@ impl Register {
             let (node, key) = (NodeId(fields.u64()?), fields.u128()?);
             Ok(ClusterNode { node, key, address: fields.text()? })
         })?;
-        fields.finish().map(|()| Register { cluster, shards, wanted, nodes })
+        fields.finish().map(|()| Register { cluster, shards, wanted, nodes, level: Level::FIRST })
     }
 }
 
@@ -69,7 +72,13 @@ mod tests {
     fn what_is_cut_anywhere_is_refused_and_what_is_whole_reads_back() {
         let applicant = Applicant { key: 7, address: "n1.example:7402".into(), common: "ab".into() };
         let node = |n: u64| ClusterNode { node: NodeId(n), address: format!("n{n}:1"), key: u128::from(n) };
-        let register = Register { cluster: HistoryId(1), shards: 64, wanted: 3, nodes: vec![node(1), node(3)] };
+        let register = Register {
+            cluster: HistoryId(1),
+            shards: 64,
+            wanted: 3,
+            nodes: vec![node(1), node(3)],
+            level: Level::FIRST,
+        };
         let (one, other) = (applicant.encode(), register.encode());
         assert_eq!((Applicant::decode(&one), Register::decode(&other)), (Ok(applicant), Ok(register)));
         assert!((0..one.len()).all(|cut| Applicant::decode(&one[..cut]).is_err()));

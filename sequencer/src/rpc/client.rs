@@ -11,12 +11,14 @@ use logstore::id::{NodeId, TimeMs};
 use openraft::raft::{StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse};
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
+use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 
 use super::appends::Window;
 use super::beats::Beats;
 use super::dialer::Dialer;
+use super::node_level::is_from_older_build;
 use super::proposals::Proposals;
 use super::raw::Raw;
 use super::segments::Segments;
@@ -80,6 +82,11 @@ impl Tonic {
         let (answers, is_the_only_one) = join(greetings, self.check_no_twin()).await;
         for ((node, way), answer) in self.ways.iter().zip(answers) {
             let Err(status) = answer else { continue };
+            if is_from_older_build(&status) {
+                // It was left out of an upgrade, which must not keep the upgraded nodes from starting.
+                tracing::warn!(node = node.0, "a node is shut out until it runs a newer build");
+                continue;
+            }
             let refused = match is_refusal(&status) {
                 true => Some(status.message().to_string()),
                 false => way.urgent.refusal().await,
@@ -269,7 +276,7 @@ impl Line {
     }
 
     /// Messages there and back. Once it is open it has no deadline of its own, for it may rest: an end that is not there any more closes the
-    /// connection, and whoever waits for an answer says for how long.
+    /// connection, and whoever waits for an answer says for how long. It ends when this node's level rises.
     pub(super) async fn stream(
         &self,
         path: &'static str,
@@ -277,7 +284,10 @@ impl Line {
     ) -> Result<Streaming<Bytes>, Status> {
         let opened = async {
             let mut grpc = self.ready().await?;
-            let messages = self.introduced(messages.boxed());
+            let mut metadata = MetadataMap::new();
+            let level = self.us.introduce(self.to, &mut metadata);
+            let mut messages = Request::new(self.us.level().until_above(level, messages).boxed());
+            *messages.metadata_mut() = metadata;
             let answers = grpc.streaming(messages, PathAndQuery::from_static(path), Raw).await?;
             Ok(answers.into_inner())
         };

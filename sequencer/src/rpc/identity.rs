@@ -1,19 +1,17 @@
 //! Who the nodes of a cluster are, and what they say of themselves with every call.
 //!
-//! What always holds: a call is taken only if it comes from a node of this cluster, is for this node, and is of a version that this one
-//! speaks; with certificates, that of the node which it says it is; what is refused is told why.
+//! What always holds: a call is taken only if it comes from a node of this cluster, is for this node, and is of a level that both know
+//! (`node_level.rs`); with certificates, that of the node which it says it is; what is refused is told why.
 
 use bytes::Bytes;
 use logstore::id::{HistoryId, NodeId};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Status};
 
+use super::node_level::{NodeLevel, Stated};
 use super::tls::{PeerTls, is_of};
+use crate::Level;
 
-/// What nodes of different versions have to understand of each other.
-const VERSION: u64 = 1;
-
-const OF_VERSION: &str = "skein-version";
 const OF_CLUSTER: &str = "skein-cluster";
 const OF_FROM: &str = "skein-from";
 const OF_TO: &str = "skein-to";
@@ -49,11 +47,20 @@ pub(crate) struct Us {
     peering: Peering,
     /// Drawn at every start: a copy of a data directory has everything else.
     life: u128,
+    level: NodeLevel,
 }
 
 impl Us {
     pub(crate) fn new(peering: Peering) -> Us {
-        Us { peering, life: rand::random() }
+        Us::at(peering, NodeLevel::in_memory())
+    }
+
+    pub(crate) fn at(peering: Peering, level: NodeLevel) -> Us {
+        Us { peering, life: rand::random(), level }
+    }
+
+    pub(super) fn level(&self) -> &NodeLevel {
+        &self.level
     }
 
     /// What this process answers a greeting with, and no other.
@@ -92,20 +99,34 @@ impl Us {
         self.peering.nodes.iter().find(|one| one.node == node).map(|one| one.key)
     }
 
-    /// What a call to another node says of this one.
-    pub(super) fn introduce(&self, to: NodeId, metadata: &mut MetadataMap) {
+    /// What a call to another node says of this one. Returns the level that it states.
+    pub(super) fn introduce(&self, to: NodeId, metadata: &mut MetadataMap) -> Level {
+        let level = self.level.get();
         let key = self.key_of(self.node()).unwrap_or_default();
-        introduce_version(metadata);
+        Stated::write(level, metadata);
         metadata.insert(OF_FROM, MetadataValue::from(self.node().0));
         metadata.insert(OF_TO, MetadataValue::from(to.0));
         for (name, value) in [(OF_CLUSTER, self.peering.cluster.0), (OF_KEY, key)] {
             let hexadecimal = format!("{value:032x}").parse();
             metadata.insert(name, hexadecimal.expect("digits are ASCII"));
         }
+        level
+    }
+
+    /// Accepts a call of one of us, and first raises this node to the caller's level. Returns the caller's levels.
+    pub(super) fn admit<T>(&self, request: &Request<T>) -> impl Future<Output = Result<Stated, Status>> + use<T> {
+        let own = self.level.clone();
+        let caller = self.check_call(request).and_then(|_| Stated::check(own.get(), request.metadata()));
+        async move {
+            let caller = caller?;
+            let raised = own.raise(caller.level).await;
+            raised.map_err(|error| Status::unavailable(format!("level {} cannot be stored: {error}", caller.level)))?;
+            Ok(caller)
+        }
     }
 
     /// Who calls, if it is one of us and its certificate says the same.
-    pub(super) fn check_call<T>(&self, request: &Request<T>) -> Result<NodeId, Status> {
+    fn check_call<T>(&self, request: &Request<T>) -> Result<NodeId, Status> {
         let from = self.check(request.metadata())?;
         let certificates = request.peer_certs();
         let own = certificates.as_ref().and_then(|chain| chain.first());
@@ -118,7 +139,7 @@ impl Us {
 
     /// Who calls, as it says itself.
     fn check(&self, metadata: &MetadataMap) -> Result<NodeId, Status> {
-        check_version(metadata)?;
+        Stated::check(self.level.get(), metadata)?;
         let (cluster, ours) = (hexadecimal(metadata, OF_CLUSTER)?, self.peering.cluster.0);
         if cluster != ours {
             let what = format!("this is a node of cluster {ours:032x}, not of {cluster:032x}");
@@ -134,22 +155,6 @@ impl Us {
                 Err(Status::permission_denied(format!("node {from} of this cluster has another data directory")))
             }
             Some(_) => Ok(from),
-        }
-    }
-}
-
-/// What a call says before it is known who calls.
-pub(super) fn introduce_version(metadata: &mut MetadataMap) {
-    metadata.insert(OF_VERSION, MetadataValue::from(VERSION));
-}
-
-/// Whether this node speaks the caller's version.
-pub(super) fn check_version(metadata: &MetadataMap) -> Result<(), Status> {
-    match number(metadata, OF_VERSION)? {
-        VERSION => Ok(()),
-        version => {
-            let what = format!("version {version} of the protocol between nodes is not spoken here, only {VERSION} is");
-            Err(Status::failed_precondition(what))
         }
     }
 }
@@ -196,7 +201,7 @@ mod tests {
         let mut stranger = us(1);
         stranger.peering.node = NodeId(9);
         let mut newer = introduced(&us(1), 2);
-        newer.insert(OF_VERSION, MetadataValue::from(2));
+        Stated::write(Level(99), &mut newer);
         let mut silent = introduced(&us(1), 2);
         silent.remove(OF_KEY);
         let cases = [
@@ -204,7 +209,7 @@ mod tests {
             (introduced(&us(1), 3), "this is node 2, not node 3"),
             (introduced(&twin, 2), "another data directory"),
             (introduced(&stranger, 2), "node 9 is not one of"),
-            (newer, "version 2 of the protocol"),
+            (newer, "version 99 of the protocol"),
             (silent, "skein-node-key is missing"),
             (MetadataMap::new(), "skein-version is missing"),
         ];

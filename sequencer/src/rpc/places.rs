@@ -24,12 +24,12 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
 use super::client::is_refusal;
-use super::identity::introduce_version;
+use super::node_level::Stated;
 use super::raw::Raw;
 use super::tls::is_of;
 use super::{Answering, Applicant, CONNECT_LIMIT, JOIN, PeerTls, Peering, Questions, Register, Us, knock};
 use crate::shard::Replicas;
-use crate::{Result, SystemClock, runtime};
+use crate::{Level, Result, SystemClock, runtime};
 
 /// A list of nodes and addresses is small.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
@@ -56,26 +56,32 @@ impl Places {
     /// Those of a cluster that runs: all are taken.
     pub(crate) fn taken(peering: &Peering, shards: u16) -> Places {
         let (cluster, nodes) = (peering.cluster, peering.nodes.clone());
-        let register = Register { cluster, shards, wanted: nodes.len() as u16, nodes };
+        let register = Register { cluster, shards, wanted: nodes.len() as u16, nodes, level: Level::FIRST };
         Places::of(register, String::new(), Box::new(|_| Ok(())))
     }
 
-    /// Answers an applicant.
+    /// Answers an applicant whose build knows levels up to `known`.
     pub(super) async fn answer<T>(
         &self,
         request: &Request<T>,
         who: Applicant,
+        known: Level,
     ) -> std::result::Result<Register, Status> {
         let (certificates, places) = (request.peer_certs(), self.clone());
         let may_be = move |node: NodeId| match certificates.as_ref().and_then(|chain| chain.first()) {
             Some(own) => is_of(own, node),
             None => true,
         };
-        let entered = runtime::blocking(move || places.enter(&who, may_be)).await;
+        let entered = runtime::blocking(move || places.enter(&who, known, may_be)).await;
         entered.map_err(|_| Status::unavailable("the node is stopping"))?
     }
 
-    fn enter(&self, who: &Applicant, may_be: impl Fn(NodeId) -> bool) -> std::result::Result<Register, Status> {
+    fn enter(
+        &self,
+        who: &Applicant,
+        known: Level,
+        may_be: impl Fn(NodeId) -> bool,
+    ) -> std::result::Result<Register, Status> {
         let mut register = self.0.register.lock();
         let mut next = register.clone();
         if !next.is_complete() && who.common != self.0.common {
@@ -83,7 +89,8 @@ impl Places {
                 "its keys for tokens are others than those of the first node: copy the directory keys/ from there";
             return Err(Status::failed_precondition(what));
         }
-        if next.enter(who, may_be).map_err(Status::failed_precondition)? {
+        let is_lowered = next.limit_level(known).map_err(Status::failed_precondition)?;
+        if next.enter(who, may_be).map_err(Status::failed_precondition)? || is_lowered {
             (self.0.keep)(&next).map_err(|error| Status::unavailable(format!("the list cannot be kept: {error}")))?;
             *register = next.clone();
             self.0.changed.notify_one();
@@ -169,7 +176,9 @@ async fn call(channel: Channel, who: &Applicant) -> std::result::Result<Register
     let mut grpc = Grpc::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
     grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
     let mut request = Request::new(who.encode());
-    introduce_version(request.metadata_mut());
+    Stated::write(Level::FIRST, request.metadata_mut());
     let answer = grpc.unary(request, PathAndQuery::from_static(JOIN), Raw).await?;
-    Register::decode(&answer.into_inner()).map_err(|_| Status::failed_precondition("its answer does not decode"))
+    let level = Stated::level_of_answer(answer.metadata())?;
+    let register = Register::decode(&answer.into_inner());
+    Ok(Register { level, ..register.map_err(|_| Status::failed_precondition("its answer does not decode"))? })
 }

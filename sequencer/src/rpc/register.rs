@@ -6,6 +6,7 @@
 use logstore::id::{HistoryId, NodeId};
 
 use super::ClusterNode;
+use crate::Level;
 
 /// The list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,6 +19,8 @@ pub struct Register {
     pub wanted: u16,
     /// Those that have a place.
     pub nodes: Vec<ClusterNode>,
+    /// The level it begins at: the highest that all its founders know.
+    pub level: Level,
 }
 
 /// What a node says that wants a place.
@@ -40,6 +43,18 @@ impl Register {
     /// The node of a data directory.
     pub fn node(&self, key: u128) -> Option<NodeId> {
         self.nodes.iter().find(|one| one.key == key).map(|one| one.node)
+    }
+
+    /// Lowers the level to what an applicant knows; `true`: it has changed. The level of a complete list is final.
+    pub(crate) fn limit_level(&mut self, known: Level) -> Result<bool, String> {
+        if known >= self.level {
+            return Ok(false);
+        }
+        if self.is_complete() {
+            return Err(format!("the cluster is at level {}: install a newer skein on this node", self.level));
+        }
+        self.level = known;
+        Ok(true)
     }
 
     /// Gives a place, or says why there is none; `true`: the list has changed.
@@ -85,7 +100,7 @@ mod tests {
 
     fn register() -> Register {
         let first = ClusterNode { node: NodeId(1), address: "a:1".to_string(), key: 1 };
-        Register { cluster: HistoryId(7), shards: 4, wanted: 3, nodes: vec![first] }
+        Register { cluster: HistoryId(7), shards: 4, wanted: 3, nodes: vec![first], level: Level::NEWEST }
     }
 
     fn from(key: u128, address: &str) -> Applicant {
@@ -102,6 +117,15 @@ mod tests {
         assert_eq!(register.enter(&from(8, "c:1"), |_| true), Ok(true));
         assert!(register.is_complete());
         assert_eq!(register.enter(&from(9, "b:2"), |_| true), Ok(false));
+    }
+
+    #[test]
+    fn a_cluster_begins_at_the_highest_level_that_all_founders_know() {
+        let mut register = register();
+        assert_eq!(register.limit_level(Level::NEWEST), Ok(false));
+        assert!(Register { wanted: 1, ..register.clone() }.limit_level(Level::FIRST).is_err());
+        assert_eq!(register.limit_level(Level::FIRST), Ok(true));
+        assert_eq!((register.limit_level(Level::NEWEST), register.level), (Ok(false), Level::FIRST));
     }
 
     #[test]

@@ -23,7 +23,7 @@ use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::gathering::Gathering;
-use super::identity::check_version;
+use super::node_level::Stated;
 use super::proposals::IN_FLIGHT_MAX;
 use super::raw::Raw;
 use super::together::together;
@@ -184,7 +184,7 @@ struct Taking<F>(Called, F);
 
 impl<F, T> StreamingService<Bytes> for Taking<F>
 where
-    F: Fn(Called, Streaming<Bytes>) -> T,
+    F: Fn(Called, Streaming<Bytes>) -> T + Copy + Send + 'static,
     T: Future<Output = Result<Messages, Status>> + Send + 'static,
 {
     type Response = Bytes;
@@ -192,12 +192,14 @@ where
     type Future = BoxFuture<'static, Result<Response<Messages>, Status>>;
 
     fn call(&mut self, request: Request<Streaming<Bytes>>) -> Self::Future {
-        if let Err(refused) = self.0.us.check_call(&request) {
-            tracing::warn!(%refused, "a stream is refused");
-            return future::ready(Err(refused)).boxed();
+        let (called, take, admitted) = (self.0.clone(), self.1, self.0.us.admit(&request));
+        async move {
+            let caller = admitted.await.inspect_err(|refused| tracing::warn!(%refused, "a stream is refused"))?;
+            let (level, stopping) = (called.us.level().clone(), called.stopping.clone());
+            let answers = level.until_above(caller.known, take(called, request.into_inner()).await?);
+            Ok(Response::new(answers.take_until(stopped(stopping)).boxed()))
         }
-        let (taken, stopping) = (self.1(self.0.clone(), request.into_inner()), self.0.stopping.clone());
-        taken.map(|answers| Ok(Response::new(answers?.take_until(stopped(stopping)).boxed()))).boxed()
+        .boxed()
     }
 }
 
@@ -209,11 +211,14 @@ impl UnaryService<Bytes> for Joined {
     type Future = BoxFuture<'static, Result<Response<Bytes>, Status>>;
 
     fn call(&mut self, request: Request<Bytes>) -> Self::Future {
-        let places = self.0.places.clone();
+        let (places, own) = (self.0.places.clone(), self.0.us.level().get());
         async move {
-            check_version(request.metadata())?;
+            let caller = Stated::check(own, request.metadata())?;
             let who = Applicant::decode(request.get_ref()).map_err(|wrong| malformed(&wrong))?;
-            Ok(Response::new(places.answer(&request, who).await?.encode()))
+            let register = places.answer(&request, who, caller.known).await?;
+            let mut answer = Response::new(register.encode());
+            Stated::write(register.level.max(own), answer.metadata_mut());
+            Ok(answer)
         }
         .boxed()
     }
@@ -224,19 +229,19 @@ struct Asked<F>(Called, F);
 
 impl<F, T> UnaryService<Bytes> for Asked<F>
 where
-    F: Fn(Called, Bytes) -> T,
+    F: Fn(Called, Bytes) -> T + Copy + Send + 'static,
     T: Future<Output = Result<Bytes, Status>> + Send + 'static,
 {
     type Response = Bytes;
     type Future = BoxFuture<'static, Result<Response<Bytes>, Status>>;
 
     fn call(&mut self, request: Request<Bytes>) -> Self::Future {
-        if let Err(refused) = self.0.us.check_call(&request) {
-            tracing::warn!(%refused, "a question is refused");
-            return future::ready(Err(refused)).boxed();
+        let (called, answer, admitted) = (self.0.clone(), self.1, self.0.us.admit(&request));
+        async move {
+            admitted.await.inspect_err(|refused| tracing::warn!(%refused, "a question is refused"))?;
+            answer(called, request.into_inner()).await.map(Response::new)
         }
-        let answered = self.1(self.0.clone(), request.into_inner());
-        answered.map(|answer| answer.map(Response::new)).boxed()
+        .boxed()
     }
 }
 

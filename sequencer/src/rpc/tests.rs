@@ -11,8 +11,8 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::tls::server_name;
 use super::{Answering, ClusterNode, PeerTls, Peering, Places, Questions, Tonic, Us};
-use crate::SystemClock;
 use crate::shard::Replicas;
+use crate::{Level, SystemClock};
 
 #[path = "../../tests/it/authority.rs"]
 mod authority;
@@ -27,6 +27,7 @@ fn tls(authority: &Authority, node: u64) -> PeerTls {
 /// Node 1, which answers, at an address that the others know.
 struct Called {
     address: String,
+    us: Arc<Us>,
     _answering: Answering,
 }
 
@@ -38,6 +39,7 @@ impl Called {
         let places = Places::taken(us.peering(), 4);
         Called {
             address,
+            us: us.clone(),
             _answering: Answering::start(
                 listener,
                 us,
@@ -68,6 +70,18 @@ async fn a_node_with_its_own_certificate_is_taken() {
     let authority = Authority::new();
     let called = Called::with(Some(tls(&authority, 1))).await;
     assert_eq!(called.greeted_by(2, Some(tls(&authority, 2))).await, "taken");
+}
+
+#[tokio::test]
+async fn a_call_at_a_higher_level_raises_the_called_node_only_if_the_caller_is_of_the_cluster() {
+    let called = Called::with(None).await;
+    for (node, is_taken, level) in [(9, false, Level::FIRST), (2, true, Level::SECOND)] {
+        let caller = Arc::new(us(&called.address, node, None));
+        caller.level().raise(Level::SECOND).await.unwrap();
+        assert_eq!(Tonic::new(&caller).unwrap().greet().await.is_ok(), is_taken);
+        assert_eq!(called.us.level().get(), level);
+    }
+    assert_eq!(called.greeted_by(3, None).await, "taken", "its build knows the level");
 }
 
 #[tokio::test]

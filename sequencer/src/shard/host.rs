@@ -16,7 +16,7 @@ use crate::clock::among::{Asking, ClockAmong};
 use crate::raft::group::Group;
 use crate::raft::network::Transport;
 use crate::raft::ticker::Ticker;
-use crate::rpc::{Answering, Peering, Places, Questions, Tonic, Us};
+use crate::rpc::{Answering, NodeLevel, Peering, Places, Questions, Tonic, Us};
 use crate::runtime::{self, Task};
 use crate::shard::cut::Cutter;
 use crate::shard::nodes::Nodes;
@@ -93,26 +93,29 @@ impl Sequencer {
         journal: Journal,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Sequencer>> {
-        Sequencer::open_among_reporting(options, peering, listener, journal, clock, &Startup::default()).await
+        let level = NodeLevel::in_memory();
+        Sequencer::open_among_reporting(options, peering, level, listener, journal, clock, &Startup::default()).await
     }
 
-    /// Like [`Sequencer::open_among`], and reports its progress to `startup`.
+    /// Like [`Sequencer::open_among`], for a node that stores its `level`, and reports its progress to `startup`.
     // Boxed for the same reason as `Opening::open`.
     #[inline(never)]
     pub fn open_among_reporting(
         options: SequencerOptions,
         peering: Peering,
+        level: NodeLevel,
         listener: TcpListener,
         journal: Journal,
         clock: Arc<dyn Clock>,
         startup: &Startup,
     ) -> BoxFuture<'static, Result<Arc<Sequencer>>> {
-        Box::pin(Sequencer::connect_and_open(options, peering, listener, journal, clock, startup.clone()))
+        Box::pin(Sequencer::connect_and_open(options, peering, level, listener, journal, clock, startup.clone()))
     }
 
     async fn connect_and_open(
         options: SequencerOptions,
         peering: Peering,
+        level: NodeLevel,
         listener: TcpListener,
         journal: Journal,
         clock: Arc<dyn Clock>,
@@ -120,7 +123,7 @@ impl Sequencer {
     ) -> Result<Arc<Sequencer>> {
         startup.set_peers(&peering.nodes, peering.node);
         peering.tls.as_ref().map_or(Ok(()), |tls| tls.check_own(peering.node))?;
-        let (us, replicas) = (Arc::new(Us::new(peering)), Replicas::over(journal.clone()));
+        let (us, replicas) = (Arc::new(Us::at(peering, level)), Replicas::over(journal.clone()));
         let (tonic, questions) = (Arc::new(Tonic::new(&us)?), Questions::default());
         let transport: Arc<dyn Transport> = tonic.clone();
         let others = Others { voters: us.voters(), transport: Some(transport), replicas: replicas.clone() };

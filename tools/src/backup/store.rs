@@ -23,10 +23,11 @@ use logstore::id::{HistoryId, ShardId};
 use logstore::io::private;
 use logstore::segment::BlockCache;
 use logstore::{Manifest, SegmentSet};
+use sequencer::{Level, sealed_level_of};
 use serde::{Deserialize, Serialize};
 
-/// The version this code writes.
-const FORMAT: u32 = 2;
+/// The newest version this code reads.
+const FORMAT: u32 = format_at(Level::NEWEST);
 /// Far more than shards and merges make of it.
 const SAVE_BYTES_MAX: u64 = 256 << 20;
 /// Scans go past it.
@@ -47,7 +48,7 @@ pub struct Store {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Save {
-    /// [`FORMAT`].
+    /// The format of the highest level among its shards.
     backup: u32,
     /// Its number among those here, from 1.
     pub save: u64,
@@ -222,6 +223,11 @@ impl Store {
     }
 }
 
+/// Each level has a format of its own, so that a release refuses a save whose segments it cannot read.
+const fn format_at(level: Level) -> u32 {
+    level.0 as u32 + 1
+}
+
 /// What is read of a save before anything else.
 #[derive(Deserialize)]
 struct Format {
@@ -243,7 +249,8 @@ impl Save {
         };
         let history = format!("{:032x}", history.0);
         let shards = sets.iter().map(shard).collect();
-        Save { backup: FORMAT, save: number, made, history, dev, since: None, shards }
+        let level = sets.iter().map(|set| sealed_level_of(set).unwrap_or(Level::NEWEST)).max().unwrap_or_default();
+        Save { backup: format_at(level), save: number, made, history, dev, since: None, shards }
     }
 
     /// The log time of its newest entry.

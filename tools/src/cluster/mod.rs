@@ -1,9 +1,10 @@
-//! `skein cluster`: certificates of nodes, founding a cluster, looking at it, moving what its nodes lead.
+//! `skein cluster`: certificates of nodes, founding a cluster, looking at it, moving what its nodes lead, upgrading it.
 
 mod ca;
 mod found;
 mod status;
 mod transfer;
+mod upgrade;
 
 use clap::{Args as ClapArgs, Subcommand};
 
@@ -37,6 +38,13 @@ enum Command {
         skein cluster transfer --from 1 --data-dir ./skein-data      before node 1 is stopped\n\n\
         A node that cannot be reached or is behind is refused, and nothing changes. Exit code 3 if any did not move.")]
     Transfer(transfer::Args),
+    /// Raise the data format level, once every node runs the new build; also for a node alone
+    #[command(after_help = "Examples:\n  skein cluster upgrade --dry-run --data-dir ./skein-data\n  \
+        skein cluster upgrade --data-dir ./skein-data\n  \
+        skein cluster upgrade --without 3 --data-dir ./skein-data      node 3 is down\n\n\
+        Afterwards older builds refuse the data, and there is no rollback. If it is interrupted, run it again.\n\
+        Exit code 3 if it is refused. docs/operations/upgrade.md has all steps.")]
+    Upgrade(upgrade::Args),
 }
 
 /// Runs it.
@@ -47,5 +55,6 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
         Command::Init(args) => found::run(args, &mut printer),
         Command::Status(args) => block_on(status::run(args, globals, &mut printer)),
         Command::Transfer(args) => block_on(transfer::run(args, globals, &mut printer)),
+        Command::Upgrade(args) => block_on(upgrade::run(args, globals, &mut printer)),
     }
 }

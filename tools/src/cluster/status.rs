@@ -28,6 +28,12 @@ struct NodeRow {
     zone: String,
     roles: Vec<String>,
     version: String,
+    /// The lowest level that its replicas have applied.
+    level: Option<u16>,
+    /// The level of its `node.toml`.
+    directory_level: Option<u16>,
+    /// The highest level that its build knows.
+    known_level: Option<u16>,
     leads: usize,
     connections: Option<u64>,
     disk_free_bytes: Option<u64>,
@@ -35,8 +41,19 @@ struct NodeRow {
 }
 
 impl Row for NodeRow {
-    const COLUMNS: &'static [&'static str] =
-        &["node", "address", "state", "zone", "roles", "version", "leads", "connections", "disk free", "clock"];
+    const COLUMNS: &'static [&'static str] = &[
+        "node",
+        "address",
+        "state",
+        "zone",
+        "roles",
+        "version",
+        "level",
+        "leads",
+        "connections",
+        "disk free",
+        "clock",
+    ];
 
     fn cells(&self) -> Vec<String> {
         let known = |text: String| if self.reachable || !text.is_empty() { text } else { "?".into() };
@@ -48,6 +65,7 @@ impl Row for NodeRow {
             known(self.zone.clone()),
             known(self.roles.join(", ")),
             known(self.version.clone()),
+            self.level_in_words(),
             if self.reachable { self.leads.to_string() } else { "?".into() },
             self.connections.map_or("?".into(), |connections| connections.to_string()),
             disk,
@@ -56,23 +74,41 @@ impl Row for NodeRow {
     }
 }
 
+impl NodeRow {
+    fn level_in_words(&self) -> String {
+        let (Some(level), Some(directory), Some(known)) = (self.level, self.directory_level, self.known_level) else {
+            return "?".into();
+        };
+        if directory > level {
+            format!("{level} (upgrading to {directory})")
+        } else if known > level {
+            format!("{level} (knows {known})")
+        } else {
+            level.to_string()
+        }
+    }
+}
+
 /// A gateway that is a process of its own.
 #[derive(Serialize)]
 struct GatewayRow {
     gateway: String,
     version: String,
+    known_level: Option<u16>,
     follows: u64,
     connections: u64,
     messages_per_second: u64,
 }
 
 impl Row for GatewayRow {
-    const COLUMNS: &'static [&'static str] = &["gateway", "version", "follows", "connections", "messages/s"];
+    const COLUMNS: &'static [&'static str] =
+        &["gateway", "version", "knows level", "follows", "connections", "messages/s"];
 
     fn cells(&self) -> Vec<String> {
         vec![
             self.gateway.clone(),
             self.version.clone(),
+            self.known_level.map_or("?".into(), |level| level.to_string()),
             format!("node {}", self.follows),
             self.connections.to_string(),
             self.messages_per_second.to_string(),
@@ -123,6 +159,8 @@ impl Row for ShardRow {
 /// All of them, as JSON.
 #[derive(Serialize)]
 struct Status {
+    /// The level that every shard has reached: a replica applies only what is committed.
+    level: Option<u16>,
     nodes: Vec<NodeRow>,
     gateways: Vec<GatewayRow>,
     shards: Vec<ShardRow>,
@@ -133,6 +171,7 @@ pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result
     let (connection, _) = connect(&args.admin, globals).await?;
     let (reports, gateways) = connection.look_at_cluster().await?;
     let status = Status {
+        level: reports.iter().filter_map(|report| report.levels).map(|levels| levels.applied.0).max(),
         shards: shard_rows(&reports),
         nodes: reports.into_iter().map(node_row).collect(),
         gateways: gateways.into_iter().map(gateway_row).collect(),
@@ -160,6 +199,9 @@ fn node_row(report: NodeReport) -> NodeRow {
         zone: report.zone,
         roles: report.roles,
         version: report.version,
+        level: report.levels.map(|levels| levels.applied.0),
+        directory_level: report.levels.map(|levels| levels.directory.0),
+        known_level: report.levels.map(|levels| levels.known.0),
         leads: report.shards.iter().filter(|shard| shard.leading).count(),
         connections: reachable.then_some(report.connections),
         disk_free_bytes: report.disk_free_bytes,
@@ -171,6 +213,7 @@ fn gateway_row(report: GatewayReport) -> GatewayRow {
     GatewayRow {
         gateway: report.address,
         version: report.version,
+        known_level: report.known_level.map(|level| level.0),
         follows: report.node.0,
         connections: report.connections,
         messages_per_second: report.messages_per_second,

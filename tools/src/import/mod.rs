@@ -207,7 +207,15 @@ fn lay_out(
         fill::rows(input, verified, content)
     })?;
     plant(&disk, node, &planted)?;
-    let identity = gateway::data_dir::Identity { node, history, dev, created: now, restored_from: None, key: None };
+    let identity = gateway::data_dir::Identity {
+        node,
+        history,
+        dev,
+        created: now,
+        restored_from: None,
+        key: None,
+        level: sequencer::Level::NEWEST,
+    };
     Ok(format!("{:032x}", dir.finish_as(identity)?.history.0))
 }
 

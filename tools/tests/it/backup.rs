@@ -136,8 +136,8 @@ fn damage_is_named_and_nothing_is_restored_over_anything() {
         std::fs::write(&save, damaged).unwrap();
         assert!(status(&[]).ended_with(5).complaint().contains("0000000001.save"));
     }
-    std::fs::write(&save, text.replacen("\"backup\":2", "\"backup\":3", 1)).unwrap();
-    assert!(status(&[]).ended_with(5).complaint().contains("format 3"));
+    std::fs::write(&save, text.replacen("\"backup\":3", "\"backup\":200", 1)).unwrap();
+    assert!(status(&[]).ended_with(5).complaint().contains("format 200"));
 }
 
 #[test]
@@ -285,7 +285,7 @@ fn a_save_of_the_first_format_is_read_and_later_ones_go_on_from_it() {
     house.save(&backups);
     let file = files(&backups.join("saves")).remove(0);
     let text = std::fs::read_to_string(&file).unwrap();
-    let mut line = text.lines().next().unwrap().replacen("\"backup\":2", "\"backup\":1", 1) + "\n";
+    let mut line = text.lines().next().unwrap().replacen("\"backup\":3", "\"backup\":1", 1) + "\n";
     line = line.replace(",\"since\":null", "").replace(",\"entries\":null", "");
     assert!(!line.contains("since") && !line.contains("entries"));
     std::fs::write(&file, format!("{line}blake3 {}\n", blake3::hash(line.as_bytes()).to_hex())).unwrap();

@@ -54,7 +54,7 @@ const KINDS: [Kind; 7] = [
         },
         newer: Some(|bytes| {
             let text = String::from_utf8(bytes.clone()).unwrap();
-            *bytes = text.replace("format = 1", "format = 200").into_bytes();
+            *bytes = text.replace(&format!("format = {}", gateway::data_dir::FORMAT), "format = 200").into_bytes();
         }),
     },
     Kind {

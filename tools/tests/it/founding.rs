@@ -145,6 +145,8 @@ fn three_nodes_join_one_of_them_twice_and_begin_when_all_are_there() {
     let nodes = status["nodes"].as_array().unwrap();
     assert!(nodes.iter().all(|node| node["reachable"] == true), "{status}");
     assert_eq!(nodes.iter().map(|node| node["zone"].as_str().unwrap()).collect::<Vec<_>>(), ["z1", "z2", "z3"]);
+    let is_newest = |node: &Value| node["level"] == node["known_level"] && node["directory_level"] == node["level"];
+    assert!(nodes.iter().all(is_newest) && status["level"] == sequencer::Level::NEWEST.0, "{status}");
     assert_eq!(status["shards"].as_array().unwrap().len(), 2);
     drop(all);
 }

@@ -34,4 +34,5 @@ mod roles;
 mod server;
 mod three_nodes;
 mod tls;
+mod upgrade;
 mod webhooks;

@@ -86,6 +86,9 @@ fn show_command(path: &str, command: &Command) -> Fact {
     let words = format!("{command:?}");
     let name = words.split([' ', '(', '{']).next().unwrap_or_default();
     let fact = Fact::new("command", path).with("command", name);
+    if let Command::Level(level) = command {
+        return fact.with("level", level.0);
+    }
     match Message::of(command) {
         Some(message) => message.told(fact, false),
         None => fact,

@@ -1,0 +1,36 @@
+//! The format level at the start of a node.
+//!
+//! Invariant: a start never raises `node.toml` above what the log has already. It only brings the shards up to the level
+//! of `node.toml`, which is how a new directory gets its level, and how an interrupted upgrade is finished.
+
+use std::path::Path;
+
+use sequencer::{Level, NodeLevel, Sequencer};
+
+use super::StartError;
+use crate::data_dir::{Identity, write_identity};
+
+/// The level in `node.toml`. The directory must stay locked while it can be raised.
+pub(super) fn of_directory(dir: &Path, identity: &Identity) -> NodeLevel {
+    let (dir, identity) = (dir.to_owned(), identity.clone());
+    NodeLevel::new(identity.level, move |level| {
+        write_identity(&dir, &Identity { level, ..identity.clone() }).map_err(std::io::Error::other)
+    })
+}
+
+/// Brings `node.toml` and the shards to the same level, and logs what still waits for an upgrade.
+pub(super) async fn settle(node: &NodeLevel, sequencer: &Sequencer) -> Result<(), StartError> {
+    // The log is ahead if an older copy of `node.toml` was put back.
+    let logged = sequencer.shards().iter().map(|shard| shard.level()).max().unwrap_or_default();
+    let raised = node.raise(logged).await;
+    raised.map_err(|error| StartError::new(error.to_string(), "make the data directory writable"))?;
+    if let Err(error) = sequencer.raise_shards(node.get()).await {
+        tracing::warn!(%error, "some shards are below level {}: run `skein cluster upgrade`", node.get());
+    }
+    let level = sequencer.level();
+    for step in level.steps_to(Level::NEWEST) {
+        let adds = step.adds().join("; ");
+        tracing::warn!("the data is at level {level}; level {step} waits for `skein cluster upgrade`: {adds}");
+    }
+    Ok(())
+}

@@ -1,0 +1,185 @@
+//! `skein cluster upgrade` on directories of level 1, and the level in new directories and backups.
+//!
+//! Runs with the binary of the first release are in `.ci/nightly upgrade`.
+
+use std::path::Path;
+
+use sequencer::Level;
+use serde_json::{Value, json};
+
+use crate::house::{House, fixture};
+use crate::three_nodes::ThreeNodes;
+
+const NEWEST: u16 = Level::NEWEST.0;
+
+fn node_toml(data: &Path) -> toml::Table {
+    std::fs::read_to_string(data.join("node.toml")).unwrap().parse().unwrap()
+}
+
+/// The level in `node.toml`. Above level 1 the format must be one that the first release refuses.
+fn directory_level(data: &Path) -> u16 {
+    let file = node_toml(data);
+    let level = file.get("level").map_or(1, |level| level.as_integer().unwrap());
+    assert_eq!(file["format"].as_integer().unwrap() > 2, level > 1, "{file}");
+    level as u16
+}
+
+fn level_of(house: &House) -> Value {
+    house.admin(&["cluster", "status"]).remove(0)["level"].take()
+}
+
+fn save_format(backups: &Path, number: u64) -> Value {
+    let text = std::fs::read_to_string(backups.join(format!("saves/{number:010}.save"))).unwrap();
+    serde_json::from_str::<Value>(text.lines().next().unwrap()).unwrap()["backup"].take()
+}
+
+/// The level that the newest segment of each shard states.
+fn sealed_level(house: &House) -> u16 {
+    sequencer::sealed_level(&logstore::io::read_only(&house.data())).0
+}
+
+#[test]
+fn a_node_alone_stays_at_level_1_until_it_is_upgraded_and_keeps_its_data() {
+    let mut house = House::of_the_first_format();
+    let identity = std::fs::read(house.data().join("node.toml")).unwrap();
+    house.start();
+    let dry = house.admin(&["cluster", "upgrade", "--dry-run"]).remove(0);
+    assert_eq!((&dry["from_level"], &dry["to_level"], &dry["upgraded"]), (&json!(1), &json!(NEWEST), &json!(false)));
+    house.admin(&["shard", "seal", "--all"]);
+    assert_eq!((level_of(&house), sealed_level(&house)), (json!(1), 1));
+    assert_eq!(std::fs::read(house.data().join("node.toml")).unwrap(), identity);
+
+    assert_eq!(house.admin(&["cluster", "upgrade"])[0]["upgraded"], true);
+    assert_eq!(house.admin(&["cluster", "upgrade"])[0]["upgraded"], false, "there is nothing left to do");
+    house.kill();
+    assert_eq!(directory_level(&house.data()), NEWEST);
+    let files = house.admin(&["log", "ls"]);
+    let journals = files.iter().filter(|file| file["role"] == "used");
+    let mut shown = journals.flat_map(|file| house.admin(&["log", "show", file["path"].as_str().unwrap()]));
+    assert!(shown.any(|row| row["command"] == "Level" && row["level"] == NEWEST));
+
+    house.start();
+    house.admin(&["shard", "seal", "--all"]);
+    house.stop();
+    assert_eq!(sealed_level(&house), NEWEST);
+    house.admin(&["log", "verify", "--deep"]);
+    house.admin(&["log", "rebuild"]);
+    house.start();
+    assert_eq!(level_of(&house), NEWEST);
+    assert!(house.export("after.jsonl") == std::fs::read(fixture("data.jsonl")).unwrap());
+}
+
+#[test]
+fn a_start_finishes_an_upgrade_that_was_killed_after_node_toml_was_raised() {
+    let mut house = House::of_the_first_format();
+    let mut file = node_toml(&house.data());
+    file.extend([("format".to_owned(), 3.into()), ("level".to_owned(), 2.into())]);
+    std::fs::write(house.data().join("node.toml"), file.to_string()).unwrap();
+    house.start();
+    assert_eq!(level_of(&house), 2);
+}
+
+#[test]
+fn an_older_copy_of_node_toml_is_raised_to_the_level_of_the_log() {
+    let mut house = House::of_the_first_format();
+    house.start();
+    house.admin(&["cluster", "upgrade"]);
+    house.stop();
+    std::fs::copy(fixture("data/node.toml"), house.data().join("node.toml")).unwrap();
+    house.start();
+    assert_eq!(directory_level(&house.data()), NEWEST);
+}
+
+#[test]
+fn a_backup_has_the_format_of_its_level_and_restores_at_that_level() {
+    let mut house = House::of_the_first_format();
+    let backups = house.path("backups");
+    house.start();
+    house.save(&backups);
+    house.admin(&["cluster", "upgrade"]);
+    house.save(&backups);
+    assert_eq!((save_format(&backups, 1), save_format(&backups, 2)), (json!(2), json!(NEWEST + 1)));
+    for (save, level) in [("1", 1), ("2", NEWEST)] {
+        let mut restored = House::closed(tempfile::tempdir().unwrap());
+        restored.admin(&["backup", "restore", backups.to_str().unwrap(), "--save", save]);
+        assert_eq!(directory_level(&restored.data()), level);
+        restored.start();
+        assert_eq!(level_of(&restored), level);
+    }
+}
+
+#[test]
+fn a_new_node_and_an_offline_import_start_at_the_newest_level() {
+    let mut imported = House::closed(tempfile::tempdir().unwrap());
+    imported.admin(&["import", fixture("saved.jsonl").to_str().unwrap(), "--dev"]);
+    imported.start();
+    for house in [House::new(), imported] {
+        assert_eq!((level_of(&house), directory_level(&house.data())), (json!(NEWEST), NEWEST));
+    }
+}
+
+fn cluster_at_level_1() -> ThreeNodes {
+    let mut cluster = ThreeNodes::found_at(2, Level::FIRST);
+    (1..=3).for_each(|node| cluster.spawn(node));
+    for node in 1..=3 {
+        cluster.server(node).wait_for_line("level 2 waits for `skein cluster upgrade`");
+        cluster.server(node).wait_for_line("is ready");
+    }
+    cluster
+}
+
+fn directory_levels(cluster: &ThreeNodes) -> [u16; 3] {
+    [1, 2, 3].map(|node| directory_level(&cluster.data(node)))
+}
+
+#[test]
+fn a_cluster_is_upgraded_through_any_node_and_goes_on_serving() {
+    let cluster = cluster_at_level_1();
+    let data = cluster.data(2);
+    let table = cluster.run(2, &["cluster", "status", "--data-dir", data.to_str().unwrap()]).done().words();
+    assert_eq!(table.matches(&format!("1 (knows {NEWEST})")).count(), 3, "{table}");
+    cluster.admin(2, &["cluster", "upgrade", "--dry-run"]);
+    assert_eq!(directory_levels(&cluster), [1; 3]);
+
+    assert_eq!(cluster.admin(2, &["cluster", "upgrade"])[0]["upgraded"], true);
+    assert_eq!(directory_levels(&cluster), [NEWEST; 3]);
+    assert_eq!(cluster.admin(2, &["cluster", "status"])[0]["level"], NEWEST);
+    cluster.sign_in("alice");
+    for node in 1..=3 {
+        cluster.run(node, &["send", "--to", "bob", "after the upgrade", "--profile", "alice"]).done();
+    }
+}
+
+#[test]
+fn a_dead_node_blocks_the_upgrade_unless_it_is_left_out_and_is_raised_when_it_returns() {
+    let mut cluster = cluster_at_level_1();
+    cluster.kill(3);
+    let data = cluster.data(1);
+    let upgrade = ["cluster", "upgrade", "--data-dir", data.to_str().unwrap()];
+    let refused = cluster.run(1, &upgrade).ended_with(3);
+    assert!(refused.complaint().contains("--without 3"), "{refused}");
+    let unknown = cluster.run(1, &[&upgrade[..], &["--without", "4"]].concat()).ended_with(3);
+    assert!(unknown.complaint().contains("no node 4"), "{unknown}");
+    assert_eq!(directory_levels(&cluster), [1; 3]);
+
+    cluster.admin(1, &["cluster", "upgrade", "--without", "3"]);
+    assert_eq!(directory_levels(&cluster), [NEWEST, NEWEST, 1]);
+    cluster.spawn(3);
+    cluster.server(3).wait_for_line("is ready");
+    assert_eq!(directory_levels(&cluster), [NEWEST; 3]);
+    assert_eq!(cluster.admin(3, &["cluster", "status"])[0]["nodes"][2]["level"], NEWEST);
+}
+
+#[test]
+fn a_cluster_finishes_an_upgrade_that_was_killed_after_one_node_was_raised() {
+    let mut cluster = cluster_at_level_1();
+    (1..=3).for_each(|node| cluster.kill(node));
+    let mut file = node_toml(&cluster.data(2));
+    file.extend([("format".to_owned(), 3.into()), ("level".to_owned(), 2.into())]);
+    std::fs::write(cluster.data(2).join("node.toml"), file.to_string()).unwrap();
+    (1..=3).for_each(|node| cluster.spawn(node));
+    (1..=3).for_each(|node| drop(cluster.server(node).wait_for_line("is ready")));
+    cluster.admin(1, &["cluster", "upgrade"]);
+    assert_eq!(directory_levels(&cluster), [NEWEST; 3]);
+    assert_eq!(cluster.admin(1, &["cluster", "status"])[0]["level"], NEWEST);
+}
