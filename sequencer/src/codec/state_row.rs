@@ -85,8 +85,24 @@ pub(crate) trait StateRow: Sized {
         f.fail("a row of a version that is known")
     }
 
+    /// The format level that it states. Only a shard's own row states one.
+    fn stated_level(&self) -> Level {
+        Level::FIRST
+    }
+
     /// The value's bytes.
     fn encode(&self) -> Bytes {
+        match self.stated_level() {
+            Level::FIRST => self.encode_without_level(),
+            level => value(VERSION_LEVEL, |out| {
+                out.u16(level.0);
+                out.put(&self.encode_without_level());
+            }),
+        }
+    }
+
+    /// The value as it is written at level 1.
+    fn encode_without_level(&self) -> Bytes {
         if self.has_parts() {
             value(VERSION_PARTS, |out| {
                 self.put(out);
@@ -179,7 +195,7 @@ impl Row {
             Row::Outbox(row) => row.encode(),
             Row::OutboxPage(effects) => value(VERSION, |out| out.list(effects, put_effect)),
             Row::Inbox(row) => row.encode(),
-            Row::Shard(row) => put_shard_row(row),
+            Row::Shard(row) => row.encode(),
             Row::Trimmed(before) => put_trimmed(*before),
             Row::Recalled => put_recalled(),
             Row::Erased(row) => row.encode(),
@@ -245,16 +261,6 @@ impl Row {
         f.finish()?;
         Ok(row)
     }
-}
-
-fn put_shard_row(row: &ShardRow) -> Bytes {
-    if row.own.level == Level::FIRST {
-        return row.encode();
-    }
-    value(VERSION_LEVEL, |out| {
-        out.u16(row.own.level.0);
-        out.put(&row.encode());
-    })
 }
 
 fn read_version(f: &mut Fields<'_>) -> Result<u8, Malformed> {

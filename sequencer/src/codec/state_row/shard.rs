@@ -86,6 +86,10 @@ impl StateRow for ShardRow {
         })
     }
 
+    fn stated_level(&self) -> crate::Level {
+        self.own.level
+    }
+
     fn has_more(&self) -> bool {
         self.own.has_more()
     }
