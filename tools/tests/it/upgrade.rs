@@ -12,16 +12,20 @@ use crate::three_nodes::ThreeNodes;
 
 const NEWEST: u16 = Level::NEWEST.0;
 
-fn node_toml(data: &Path) -> toml::Table {
-    std::fs::read_to_string(data.join("node.toml")).unwrap().parse().unwrap()
-}
-
 /// The level in `node.toml`. Above level 1 the format must be one that the first release refuses.
 fn directory_level(data: &Path) -> u16 {
-    let file = node_toml(data);
-    let level = file.get("level").map_or(1, |level| level.as_integer().unwrap());
-    assert_eq!(file["format"].as_integer().unwrap() > 2, level > 1, "{file}");
-    level as u16
+    let text = std::fs::read_to_string(data.join("node.toml")).unwrap();
+    let number = |key: &str| text.lines().find_map(|line| line.strip_prefix(key)?.parse::<u16>().ok());
+    let level = number("level = ").unwrap_or(1);
+    assert_eq!(number("format = ").unwrap() > 2, level > 1, "{text}");
+    level
+}
+
+/// Leaves a directory as an upgrade does that is killed right after it has raised `node.toml`.
+fn raise_only_node_toml(data: &Path) {
+    let text = std::fs::read_to_string(data.join("node.toml")).unwrap();
+    let raised = text.lines().map(|line| if line.starts_with("format = ") { "format = 3\nlevel = 2" } else { line });
+    std::fs::write(data.join("node.toml"), raised.collect::<Vec<_>>().join("\n")).unwrap();
 }
 
 fn level_of(house: &House) -> Value {
@@ -72,9 +76,7 @@ fn a_node_alone_stays_at_level_1_until_it_is_upgraded_and_keeps_its_data() {
 #[test]
 fn a_start_finishes_an_upgrade_that_was_killed_after_node_toml_was_raised() {
     let mut house = House::of_the_first_format();
-    let mut file = node_toml(&house.data());
-    file.extend([("format".to_owned(), 3.into()), ("level".to_owned(), 2.into())]);
-    std::fs::write(house.data().join("node.toml"), file.to_string()).unwrap();
+    raise_only_node_toml(&house.data());
     house.start();
     assert_eq!(level_of(&house), 2);
 }
@@ -174,9 +176,7 @@ fn a_dead_node_blocks_the_upgrade_unless_it_is_left_out_and_is_raised_when_it_re
 fn a_cluster_finishes_an_upgrade_that_was_killed_after_one_node_was_raised() {
     let mut cluster = cluster_at_level_1();
     (1..=3).for_each(|node| cluster.kill(node));
-    let mut file = node_toml(&cluster.data(2));
-    file.extend([("format".to_owned(), 3.into()), ("level".to_owned(), 2.into())]);
-    std::fs::write(cluster.data(2).join("node.toml"), file.to_string()).unwrap();
+    raise_only_node_toml(&cluster.data(2));
     (1..=3).for_each(|node| cluster.spawn(node));
     (1..=3).for_each(|node| drop(cluster.server(node).wait_for_line("is ready")));
     cluster.admin(1, &["cluster", "upgrade"]);
