@@ -20,6 +20,10 @@ pub(super) fn of_directory(dir: &Path, identity: &Identity) -> NodeLevel {
 
 /// Brings `node.toml` and the shards to the same level, and logs what still waits for an upgrade.
 pub(super) async fn settle(node: &NodeLevel, sequencer: &Sequencer) -> Result<(), StartError> {
+    // A node that was away during an upgrade hears of it from the leader. Without an answer it goes on with what it knows.
+    if let Some(shard) = sequencer.shards().first().filter(|_| node.get() < Level::NEWEST) {
+        let _ = shard.fresh().await;
+    }
     // The log is ahead if an older copy of `node.toml` was put back.
     let logged = sequencer.shards().iter().map(|shard| shard.level()).max().unwrap_or_default();
     let raised = node.raise(logged).await;

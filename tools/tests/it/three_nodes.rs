@@ -8,6 +8,7 @@ use std::sync::mpsc;
 
 use gateway::cluster_file::ClusterFile;
 use logstore::id::NodeId;
+use sequencer::Level;
 use serde_json::Value;
 
 use crate::house::{Answer, House, PATIENCE};
@@ -38,6 +39,11 @@ impl ThreeNodes {
 
     /// Creates the data directories and starts nothing.
     pub fn found(shards: u16) -> ThreeNodes {
+        ThreeNodes::found_at(shards, Level::NEWEST)
+    }
+
+    /// The same at a given format level.
+    pub fn found_at(shards: u16, level: Level) -> ThreeNodes {
         let addresses = free_addresses::<9>();
         let addresses = [0, 3, 6].map(|first| [0, 1, 2].map(|port| addresses[first + port].clone()));
         let plan = ClusterFile::plan(shards, &addresses.clone().map(|[.., peers]| peers));
@@ -45,7 +51,7 @@ impl ThreeNodes {
         let cluster = ThreeNodes { running: [None, None, None], addresses, house };
         gateway::node::create_dev_keys(&cluster.data(1)).unwrap();
         for node in 1..=3 {
-            plan.found(&cluster.data(node), NodeId(node as u64), true, "now").unwrap();
+            plan.found_at(&cluster.data(node), NodeId(node as u64), level, true, "now").unwrap();
         }
         for node in [2, 3] {
             let copy = Command::new("cp").arg("-a").arg(cluster.data(1).join("keys")).arg(cluster.data(node)).status();
