@@ -40,6 +40,6 @@ pub use rpc::{
 pub use runtime::{Machine, Simulation};
 pub use sealed_history::{sealed_history, sealed_level, sealed_level_of};
 pub use shard::{
-    Capacity, CompactPlan, Cut, Pause, PipelineSlot, Proposal, ProposalResult, Record, Sequencer, SequencerOptions,
-    Shard, ShardStatus, Startup, Survey, TailBatch, TailReader, TailStep,
+    Capacity, CompactPlan, Cut, Pause, PendingReason, PendingReplica, PipelineSlot, Proposal, ProposalResult, Record,
+    Sequencer, SequencerOptions, Shard, ShardStatus, Startup, Survey, TailBatch, TailReader, TailStep,
 };

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use logstore::BodyPlace;
 use logstore::id::{ClientMsgId, ConversationId, Ordinal, SeqId, ShardId, TimeMs, UserId};
 use sequencer::state::{Erasure, Look, Role};
-use sequencer::{Command, Outcome, Recall, Record, Retention, Shard};
+use sequencer::{Command, Outcome, PendingReplica, Recall, Record, Retention, Shard};
 
 use super::account::unexpected;
 use super::media::Media;
@@ -184,6 +184,10 @@ impl Removals {
             return Err(no_such_user());
         }
         erase(&self.core, user).await?;
+        // A follower that has not applied the command yet would list nothing, which reads as "done".
+        for shard in self.core.sequencer.shards() {
+            shard.fresh().await?;
+        }
         Ok(self.erasures().into_iter().filter(|status| status.erasure.user == user).collect())
     }
 
@@ -195,6 +199,12 @@ impl Removals {
             pending.into_iter().map(|erasure| ErasureStatus { shard, erasure, waits_for }).collect::<Vec<_>>()
         };
         self.core.sequencer.shards().iter().flat_map(of).collect()
+    }
+
+    /// The replicas that keep an erasure pending.
+    pub fn replicas_pending(&self, status: &ErasureStatus) -> Vec<PendingReplica> {
+        let shard = self.core.sequencer.shard(status.shard);
+        shard.map(|shard| shard.replicas_pending(&status.erasure)).unwrap_or_default()
     }
 
     /// A message that counts.

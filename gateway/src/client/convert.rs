@@ -11,8 +11,8 @@ use sequencer::ImportId;
 
 use super::{
     CompactPlan, Conversation, Erasure, Error, Group, HistoryPage, ImportPlace, Member, MemberPage, Membership,
-    MessageChange, Outgoing, Probe, Recalled, Receipt, Record, Refusal, SealedShard, SendOutcome, Shard, Step, Stored,
-    SweptShard, Tokens, User,
+    MessageChange, Outgoing, PendingNode, Probe, Recalled, Receipt, Record, Refusal, SealedShard, SendOutcome, Shard,
+    Step, Stored, SweptShard, Tokens, User,
 };
 use crate::wire::convert::{kept_of, marks_of};
 use crate::wire::{changes, group, proto};
@@ -154,12 +154,14 @@ impl TryFrom<proto::Erasure> for Erasure {
     type Error = Error;
 
     fn try_from(erasure: proto::Erasure) -> Result<Erasure, Error> {
+        let node = |proto::PendingNode { node, reason }| PendingNode { node, reason };
         Ok(Erasure {
             shard: shard_id(erasure.shard)?,
             user: UserId(erasure.user),
             upto_index: erasure.upto_index,
             asked_at: TimeMs(erasure.asked_at_ms),
             waits_for: erasure.waits_for,
+            pending_nodes: erasure.pending_nodes.into_iter().map(node).collect(),
         })
     }
 }

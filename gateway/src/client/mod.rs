@@ -55,6 +55,6 @@ pub use session::{Session, SessionOptions, SessionSender, Ticket, TokenSource};
 pub use tls::Tls;
 pub use types::{
     CompactPlan, Conversation, ConversationPage, Erasure, Group, HistoryPage, HistoryQuery, Member, MemberPage,
-    Membership, Outgoing, Probe, Recalled, Receipt, Record, SealedShard, SendOutcome, Shard, Step, Stored, SweptShard,
-    Tokens, User,
+    Membership, Outgoing, PendingNode, Probe, Recalled, Receipt, Record, SealedShard, SendOutcome, Shard, Step, Stored,
+    SweptShard, Tokens, User,
 };

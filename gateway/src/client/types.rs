@@ -191,6 +191,18 @@ pub struct Erasure {
     pub asked_at: TimeMs,
     /// What it waits for, for people.
     pub waits_for: String,
+    /// The nodes whose files are not confirmed clean.
+    pub pending_nodes: Vec<PendingNode>,
+}
+
+/// A node that keeps an erasure pending.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PendingNode {
+    /// The node's number.
+    pub node: u64,
+    /// `cleaning`, `unreachable` or `old_release`.
+    pub reason: String,
 }
 
 impl Record {

@@ -3,10 +3,11 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use fanout::service::ErasureStatus;
 use fanout::{Code, Fault};
 use futures::future::try_join_all;
 use logstore::id::{SeqId, UserId};
-use sequencer::Retention;
+use sequencer::{PendingReplica, Retention};
 
 use super::admin::not_sealed;
 use super::conversation::no_such_user;
@@ -58,12 +59,22 @@ pub(super) async fn erase_user(core: &LocalCore, body: Bytes) -> Answer {
         (user, _) => UserId(user),
     };
     let pending = core.services().removals.erase(user).await?;
-    Ok(encode(&proto::Erasures { erasures: pending.iter().map(convert::erasure).collect() }))
+    Ok(encode(&erasures(core, &pending)))
 }
 
 pub(super) fn list_erasures(core: &LocalCore) -> Answer {
     let pending = core.services().removals.erasures();
-    Ok(encode(&proto::Erasures { erasures: pending.iter().map(convert::erasure).collect() }))
+    Ok(encode(&erasures(core, &pending)))
+}
+
+fn erasures(core: &LocalCore, pending: &[ErasureStatus]) -> proto::Erasures {
+    let node =
+        |replica: PendingReplica| proto::PendingNode { node: replica.node.0, reason: replica.reason.to_string() };
+    let erasure = |status: &ErasureStatus| proto::Erasure {
+        pending_nodes: core.services().removals.replicas_pending(status).into_iter().map(node).collect(),
+        ..convert::erasure(status)
+    };
+    proto::Erasures { erasures: pending.iter().map(erasure).collect() }
 }
 
 pub(super) async fn sweep(core: &LocalCore, body: Bytes) -> Answer {

@@ -121,6 +121,7 @@ pub fn erasure(status: &ErasureStatus) -> proto::Erasure {
         upto_index: status.erasure.upto.0,
         asked_at_ms: status.erasure.asked.0,
         waits_for: status.waits_for.into(),
+        pending_nodes: Vec::new(),
     }
 }
 

@@ -20,6 +20,7 @@ mod account;
 mod bot;
 pub(crate) mod catch_up;
 mod changes;
+pub(crate) mod clean_shards;
 mod command;
 mod effect;
 mod field;

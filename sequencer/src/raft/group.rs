@@ -197,6 +197,11 @@ impl Group {
         self.server.borrow_watched().membership_config.membership().voter_ids().map(NodeId).collect()
     }
 
+    /// All nodes that hold a replica, learners included, ascending.
+    pub(crate) fn members(&self) -> SmallVec<[NodeId; 5]> {
+        self.server.borrow_watched().membership_config.membership().nodes().map(|(id, _)| NodeId(*id)).collect()
+    }
+
     /// Whether any node follows this one.
     pub(crate) fn has_followers(&self) -> bool {
         self.server.borrow_watched().membership_config.membership().nodes().nth(1).is_some()

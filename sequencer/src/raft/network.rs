@@ -30,6 +30,7 @@ use crate::raft::memory::{Acknowledged, Memory, Remembered};
 use crate::raft::state_machine::Contents;
 use crate::raft::types::{TypeConfig, index_of};
 use crate::runtime;
+use crate::shard::{CleanShards, PendingReason};
 
 /// Before a peer that could not be reached is tried again.
 const BACKOFF: Duration = Duration::from_millis(500);
@@ -82,6 +83,8 @@ pub(crate) trait Transport: Send + Sync + 'static {
     fn time(&self, of: NodeId) -> BoxFuture<'static, Option<TimeMs>>;
     /// What a replica remembers of what node `by` has acknowledged to it, and what it has itself.
     fn acknowledged(&self, to: Replica, by: NodeId) -> Answer<Remembered>;
+    /// How far erasures have left the files of another node, or why that node does not say.
+    fn clean_shards(&self, of: NodeId) -> BoxFuture<'static, Result<CleanShards, PendingReason>>;
 }
 
 /// That a replica could not be reached, in openraft's words.

@@ -24,9 +24,10 @@ use super::raw::Raw;
 use super::segments::Segments;
 use super::tls::server_name;
 use super::{
-    ACKNOWLEDGED, APPEND, ASK, CONNECT_LIMIT, CONNECTION_WINDOW_BYTES, HELLO, HOLD, KEEP_ALIVE, KEEP_ALIVE_LIMIT,
-    MESSAGE_BYTES_MAX, QUESTION, STREAM_WINDOW_BYTES, TIME, Us, knock,
+    ACKNOWLEDGED, APPEND, ASK, CLEAN_SHARDS, CONNECT_LIMIT, CONNECTION_WINDOW_BYTES, HELLO, HOLD, KEEP_ALIVE,
+    KEEP_ALIVE_LIMIT, MESSAGE_BYTES_MAX, QUESTION, STREAM_WINDOW_BYTES, TIME, Us, knock,
 };
+use crate::codec::clean_shards::decode_clean_shards;
 use crate::codec::hold::encode_hold;
 use crate::codec::memory::{decode_remembered, encode_question};
 use crate::codec::peer::{Append, Ask, decode_time, decode_transferred, decode_voted};
@@ -34,7 +35,7 @@ use crate::raft::catch_up::{Sent, Wants};
 use crate::raft::memory::Remembered;
 use crate::raft::network::{Answer, Appended, Appends, Replica, Transport, unreachable};
 use crate::raft::types::TypeConfig;
-use crate::shard::Hold;
+use crate::shard::{CleanShards, Hold, PendingReason};
 use crate::{Error, Malformed};
 
 /// Longer than any call's own limit.
@@ -174,6 +175,18 @@ impl Transport for Tonic {
             let answer = line.call(ACKNOWLEDGED, encode_question(to.shard, by)).await;
             let answer = answer.map_err(|status| failed(to, &status))?;
             decode_remembered(&answer).map_err(|malformed| unreachable(to, &format!("{malformed:?}")))
+        }
+        .boxed()
+    }
+
+    fn clean_shards(&self, of: NodeId) -> BoxFuture<'static, Result<CleanShards, PendingReason>> {
+        let line = self.ways.get(&of).map(|way| way.bulk.clone());
+        async move {
+            match line.ok_or(PendingReason::Unreachable)?.call(CLEAN_SHARDS, Bytes::new()).await {
+                Ok(answer) => decode_clean_shards(&answer).map_err(|_| PendingReason::Unreachable),
+                Err(status) if status.code() == Code::Unimplemented => Err(PendingReason::OldRelease),
+                Err(_) => Err(PendingReason::Unreachable),
+            }
         }
         .boxed()
     }

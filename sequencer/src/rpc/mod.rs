@@ -71,4 +71,5 @@ const BEATS: &str = "/skein.Peer/Beats";
 const PROPOSALS: &str = "/skein.Peer/Proposals";
 const QUESTION: &str = "/skein.Peer/Question";
 const ACKNOWLEDGED: &str = "/skein.Peer/Acknowledged";
+const CLEAN_SHARDS: &str = "/skein.Peer/CleanShards";
 const SEGMENTS: &str = "/skein.Peer/Segments";

@@ -28,11 +28,12 @@ use super::proposals::IN_FLIGHT_MAX;
 use super::raw::Raw;
 use super::together::together;
 use super::{
-    ACKNOWLEDGED, APPEND, ASK, Applicant, BEATS, CONNECTION_WINDOW_BYTES, HELLO, HOLD, JOIN, KEEP_ALIVE,
+    ACKNOWLEDGED, APPEND, ASK, Applicant, BEATS, CLEAN_SHARDS, CONNECTION_WINDOW_BYTES, HELLO, HOLD, JOIN, KEEP_ALIVE,
     KEEP_ALIVE_LIMIT, MESSAGE_BYTES_MAX, PROPOSALS, Places, QUESTION, Questions, SEGMENTS, STREAM_WINDOW_BYTES, TIME,
     Us,
 };
 use crate::codec::catch_up::{decode_sent, encode_wants};
+use crate::codec::clean_shards::encode_clean_shards;
 use crate::codec::hold::decode_hold;
 use crate::codec::memory::{decode_question, encode_remembered};
 use crate::codec::peer::{
@@ -165,6 +166,7 @@ impl Service<http::Request<Body>> for Called {
                 BEATS => grpc.streaming(Taking(called, Called::beats), request).await,
                 PROPOSALS => grpc.streaming(Taking(called, Called::proposals), request).await,
                 ACKNOWLEDGED => grpc.unary(Asked(called, Called::acknowledged), request).await,
+                CLEAN_SHARDS => grpc.unary(Asked(called, Called::clean_shards), request).await,
                 SEGMENTS => grpc.unary(Asked(called, Called::segments), request).await,
                 ASK => grpc.unary(Asked(called, Called::asked), request).await,
                 TIME => grpc.unary(Asked(called, Called::time), request).await,
@@ -288,6 +290,10 @@ impl Called {
         let hold = decode_hold(&bytes).ok_or_else(|| Status::invalid_argument("a hold does not decode"))?;
         self.replicas.effect_gate().apply(hold).await;
         Ok(Bytes::new())
+    }
+
+    async fn clean_shards(self, _: Bytes) -> Result<Bytes, Status> {
+        Ok(encode_clean_shards(&self.replicas.clean_shards()))
     }
 
     async fn questioned(self, question: Bytes) -> Result<Bytes, Status> {

@@ -51,6 +51,6 @@ impl Shard {
 
     /// What erasures of this shard wait for, for people.
     pub fn erasing_waits_for(&self) -> &'static str {
-        self.core.sealing().erasing()
+        self.core.sealing().erasure().stage()
     }
 }

@@ -131,6 +131,11 @@ impl Leader {
         self.core.shard()
     }
 
+    /// The replica's state and records.
+    pub(super) fn core(&self) -> &ShardCore {
+        &self.core
+    }
+
     /// Takes what another node hands over: it is with the proposer when this returns.
     pub(crate) fn take(
         self: &Arc<Self>,

@@ -183,6 +183,7 @@ impl Shard {
         let hide =
             |state: &Look<'_>, record: &Record| Removed::of(state, record.head.conversation, now).hide(record.clone());
         let shown = self.look(|state, _| records.iter().map(|record| hide(state, record)).collect()).await?;
+        let shown = self.read_again_if_erased(shown).await?;
         expired::without_changes(&self.core, &self.journal, shown, now).await
     }
 

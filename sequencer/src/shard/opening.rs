@@ -154,7 +154,8 @@ impl Opening {
             running.others.push(runtime::spawn(sealing::propose_merges(shard.clone(), shard.merge_when.clone())));
             running.others.push(runtime::spawn(sealing::run_merges(shard.clone(), sealing.clone())));
         }
-        running.others.push(runtime::spawn(sealing::see_erasures_through(shards.to_vec(), self.journal.clone())));
+        let (journal, transport) = (self.journal.clone(), self.others.transport.clone());
+        running.others.push(runtime::spawn(sealing::see_erasures_through(shards.to_vec(), journal, transport)));
     }
 
     /// Begins the new history in the shards that are still of the one they were restored of. A crash leaves some in each: the

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use logstore::id::{ConversationId, TimeMs};
 use logstore::{BodyPlace, Lifetime, RecordHead};
 
-use crate::shard::Record;
+use crate::Result;
+use crate::shard::{Record, Shard};
 use crate::state::{Erasures, Look, Upkeep, changed_by};
 
 /// What was removed of one conversation.
@@ -45,5 +46,20 @@ impl Removed {
         let ends = |upkeep: &&Upkeep| !upkeep.lifetimes.is_empty() && !head.kind.is_made();
         let Some(upkeep) = self.upkeep.as_deref().filter(ends) else { return TimeMs(0) };
         Lifetime::end_at(&upkeep.lifetimes, changed_by(head.kind, body).unwrap_or(head.seq), head.time)
+    }
+}
+
+impl Shard {
+    /// Records that were read before, as the log has them now if an erasure has ended since: the state no longer lists it, so
+    /// [`Removed`] cannot hide what it took.
+    pub(super) async fn read_again_if_erased(&self, mut records: Vec<Record>) -> Result<Vec<Record>> {
+        let clean_upto = self.core.sealing().erasure().clean_upto();
+        for record in records.iter_mut().filter(|record| record.head.index <= clean_upto && !record.body.is_empty()) {
+            let RecordHead { conversation, seq, .. } = record.head;
+            let now = self.history(conversation, seq, seq, 1, usize::MAX).await?.pop();
+            let gone = Record { head: RecordHead { body: BodyPlace::Removed, ..record.head }, body: Bytes::new() };
+            *record = now.filter(|now| now.head.seq == seq).unwrap_or(gone);
+        }
+        Ok(records)
     }
 }

@@ -16,6 +16,7 @@ use parking_lot::RwLock;
 use crate::raft::group::Group;
 use crate::raft::memory::Remembered;
 use crate::raft::owed::{last_of, term_of};
+use crate::shard::CleanShards;
 use crate::shard::effect_gate::EffectGate;
 use crate::shard::forward::Leader;
 
@@ -72,6 +73,13 @@ impl Replicas {
         let of_you = self.group(shard).map(|group| group.acknowledged_by(by)).unwrap_or_default();
         let log = self.journal.as_ref().map(|journal| journal.shard_log(shard)).unwrap_or_default();
         Remembered { of_you, term: term_of(&log), own: last_of(&log) }
+    }
+
+    /// How far erasures have left the files of each replica. One that is still starting is left out.
+    pub(crate) fn clean_shards(&self) -> CleanShards {
+        let by_shard = self.by_shard.read();
+        let started = by_shard.values().filter_map(|replica| replica.leader.as_ref());
+        started.map(|leader| (leader.shard(), leader.core().sealing().erasure().clean_upto())).collect()
     }
 
     /// Takes what another node hands over: before this returns it has its place among all that is proposed here. `None`: the shard

@@ -24,7 +24,7 @@ use crate::raft::memory::Remembered;
 use crate::raft::network::{Answer, Appended, Appends, Replica, RpcError, Transport, unreachable};
 use crate::raft::types::TypeConfig;
 use crate::runtime::{self, Machine, Simulation};
-use crate::shard::{Hold, Replicas};
+use crate::shard::{CleanShards, Hold, PendingReason, Replicas};
 use crate::{Clock, Command};
 
 /// Appends on their way to one replica.
@@ -232,6 +232,16 @@ impl Transport for Wires {
             wires.back(to).await.map(|()| remembered)
         };
         asked.boxed()
+    }
+
+    fn clean_shards(&self, of: NodeId) -> BoxFuture<'static, Result<CleanShards, PendingReason>> {
+        let (wires, to) = (self.clone(), Replica { node: of, shard: ShardId(0) });
+        let asked = async move {
+            wires.net.pass(wires.from, to).await?;
+            let clean = wires.net.replicas(to)?.clean_shards();
+            wires.back(to).await.map(|()| clean)
+        };
+        asked.map(|answer| answer.map_err(|_| PendingReason::Unreachable)).boxed()
     }
 
     fn catch_up(&self, to: Replica, sent: catch_up::Sent) -> Answer<Wants> {

@@ -291,3 +291,19 @@ async fn an_erasure_goes_on_after_a_restart() {
     }
     story.world.stop().await;
 }
+
+/// A webhook holds records while its receiver is down, and asks before each attempt what is left of them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_that_were_read_before_an_erasure_stay_hidden_when_it_is_done() {
+    let mut story = Story::begin().await;
+    story.chat().await;
+    let held = story.history(story.groups[0]).await;
+    story.erase(ERASED).await;
+    story.erased().await;
+    let shown = story.shard(story.groups[0]).without_removed(&held).await.unwrap();
+    for (held, shown) in held.iter().zip(&shown) {
+        let left = if held.head.sender == UserId(ERASED) { &[][..] } else { &held.body };
+        assert_eq!((shown.head.seq, &shown.body[..]), (held.head.seq, left));
+    }
+    story.world.stop().await;
+}

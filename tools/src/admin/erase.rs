@@ -1,5 +1,6 @@
-//! `skein user erase`: all messages of a user, out of every file.
+//! `skein user erase`: removes a user's messages from every file of every node.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -8,11 +9,13 @@ use serde::Serialize;
 
 use super::{AdminArgs, connect};
 use crate::exit::Failure;
-use crate::output::{Globals, Printer, Row};
+use crate::output::{Globals, Printer, Row, visible};
 use crate::user::log_time;
 
 /// How often the server is asked how far it is.
 const LOOK: Duration = Duration::from_millis(500);
+/// The one reason for a pending node that passes without the operator.
+const CLEANING: &str = "cleaning";
 
 /// Arguments of `erase`.
 #[derive(Args)]
@@ -40,10 +43,18 @@ struct ErasureRow {
     upto_index: u64,
     asked_at: String,
     waits_for: String,
+    nodes_pending: Vec<NodeRow>,
+}
+
+/// A node that keeps an erasure pending.
+#[derive(Serialize, PartialEq)]
+struct NodeRow {
+    node: u64,
+    reason: String,
 }
 
 impl Row for ErasureRow {
-    const COLUMNS: &'static [&'static str] = &["user", "shard", "up to", "asked at", "waits for"];
+    const COLUMNS: &'static [&'static str] = &["user", "shard", "up to", "asked at", "waits for", "nodes pending"];
 
     fn cells(&self) -> Vec<String> {
         vec![
@@ -52,6 +63,7 @@ impl Row for ErasureRow {
             self.upto_index.to_string(),
             self.asked_at.clone(),
             self.waits_for.clone(),
+            named(&self.nodes_pending),
         ]
     }
 }
@@ -60,18 +72,20 @@ impl Row for ErasureRow {
 #[derive(Serialize)]
 struct DoneRow {
     user: String,
-    /// Whether nothing in any file of the node decodes to a message of the user.
+    /// Whether nothing in any file of any node decodes to a message of the user.
     done: bool,
     shards_pending: usize,
     took_ms: u64,
+    nodes_pending: Vec<NodeRow>,
 }
 
 impl Row for DoneRow {
-    const COLUMNS: &'static [&'static str] = &["user", "out of files", "shards pending", "took ms"];
+    const COLUMNS: &'static [&'static str] = &["user", "out of files", "shards pending", "took ms", "nodes pending"];
 
     fn cells(&self) -> Vec<String> {
         let done = if self.done { "yes" } else { "no" };
-        vec![self.user.clone(), done.into(), self.shards_pending.to_string(), self.took_ms.to_string()]
+        let (shards, took_ms) = (self.shards_pending.to_string(), self.took_ms.to_string());
+        vec![self.user.clone(), done.into(), shards, took_ms, named(&self.nodes_pending)]
     }
 }
 
@@ -88,27 +102,51 @@ pub async fn run(args: EraseArgs, globals: &Globals, printer: &mut Printer) -> R
         pending = wait(&connection, pending, began + args.timeout).await?;
     }
     let (done, shards_pending) = (pending.is_empty(), pending.len());
-    printer.list(&[DoneRow { user: name, done, shards_pending, took_ms: began.elapsed().as_millis() as u64 }])?;
-    match pending.first() {
-        Some(first) if !args.no_wait => Err(Failure::Failed(anyhow::anyhow!(
-            "not out of every file within the timeout: {shards_pending} shards wait, shard {} for its {}; it goes on: \
-             skein user erase --status",
-            first.shard.0,
-            first.waits_for
-        ))),
-        _ => Ok(()),
+    let took_ms = began.elapsed().as_millis() as u64;
+    printer.list(&[DoneRow { user: name, done, shards_pending, took_ms, nodes_pending: nodes_of(&pending) }])?;
+    if done || args.no_wait {
+        return Ok(());
     }
+    Err(Failure::Failed(anyhow::anyhow!(
+        "the erasure is not done within the timeout: {shards_pending} shards are pending, on {}; it continues by itself: \
+         skein user erase --status",
+        named(&nodes_of(&pending))
+    )))
 }
 
 /// Waits until the server lists the user's erasures no more, or time is over.
 async fn wait(connection: &Connection, begun: Vec<Erasure>, until: Instant) -> Result<Vec<Erasure>, Failure> {
     let is_of_these = |erasure: &Erasure| begun.iter().any(|one| one.user == erasure.user);
-    let mut pending = begun.clone();
+    let (mut pending, mut absent) = (begun.clone(), Vec::new());
     while !pending.is_empty() && Instant::now() < until {
         tokio::time::sleep(LOOK).await;
         pending = connection.list_erasures().await?.into_iter().filter(is_of_these).collect();
+        let now: Vec<NodeRow> = nodes_of(&pending).into_iter().filter(|node| node.reason != CLEANING).collect();
+        if now != absent && !now.is_empty() {
+            eprintln!("skein: waiting for {}; the erasure continues if this command is interrupted", named(&now));
+        }
+        absent = now;
     }
     Ok(pending)
+}
+
+/// The nodes that keep any of these erasures pending, each once.
+fn nodes_of(erasures: &[Erasure]) -> Vec<NodeRow> {
+    let nodes = erasures.iter().flat_map(|erasure| &erasure.pending_nodes);
+    let mut reasons = BTreeMap::new();
+    for pending in nodes {
+        let reason = reasons.entry(pending.node).or_insert(CLEANING);
+        if *reason == CLEANING {
+            *reason = &pending.reason;
+        }
+    }
+    reasons.into_iter().map(|(node, reason)| NodeRow { node, reason: reason.to_owned() }).collect()
+}
+
+/// `node 2 (cleaning), node 3 (unreachable)`
+fn named(nodes: &[NodeRow]) -> String {
+    let names: Vec<_> = nodes.iter().map(|row| format!("node {} ({})", row.node, visible(&row.reason))).collect();
+    if names.is_empty() { "none".into() } else { names.join(", ") }
 }
 
 fn row(erasure: &Erasure) -> ErasureRow {
@@ -118,5 +156,6 @@ fn row(erasure: &Erasure) -> ErasureRow {
         upto_index: erasure.upto_index,
         asked_at: log_time(erasure.asked_at),
         waits_for: erasure.waits_for.clone(),
+        nodes_pending: nodes_of(std::slice::from_ref(erasure)),
     }
 }

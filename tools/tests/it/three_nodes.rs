@@ -69,6 +69,11 @@ impl ThreeNodes {
         self.running[node - 1] = Some(Server::spawn(command));
     }
 
+    /// kill -9.
+    pub fn kill(&mut self, node: usize) {
+        self.running[node - 1] = None;
+    }
+
     pub fn server(&self, node: usize) -> &Server {
         self.running[node - 1].as_ref().unwrap()
     }

@@ -11,12 +11,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use logstore::SegmentSet;
-use logstore::id::{ConversationId, LogIndex, SegmentOrdinal, SeqId, TimeMs, UserId};
+use logstore::id::{ConversationId, ConversationName, LogIndex, SegmentOrdinal, SeqId, TimeMs, UserId};
 use logstore::merge::DropRules;
 use logstore::segment::{PageEnd, PageRequest, SealedRecord, Segment};
 
 use super::lifetimes;
-use crate::state::{Key, Layout};
+use crate::state::{Erasure, Key, Layout};
 use crate::store::Row;
 use crate::{Error, Result};
 
@@ -97,10 +97,11 @@ pub(super) fn holds(
 }
 
 /// The segments that hold what notes say is to be dropped and no plan has dropped yet, oldest first. `of_user` gives the conversations
-/// that a user may have written to. Reads files.
+/// in which a user has a row; the system logs of others are searched for the `open` erasures only. Reads files.
 pub(crate) fn waiting(
     set: &SegmentSet,
     layout: &Layout,
+    open: &[Erasure],
     of_user: &dyn Fn(UserId) -> Result<Vec<ConversationId>>,
 ) -> Result<Vec<Waiting>> {
     let mut found = BTreeMap::<SegmentOrdinal, Waiting>::new();
@@ -133,8 +134,44 @@ pub(crate) fn waiting(
             }
         }
     }
+    add_signals(set, open, &mut found)?;
     lifetimes::add_waiting(set, layout, &mut found)?;
     Ok(found.into_values().collect())
+}
+
+/// Adds the segments that hold signals of erased users. These lie in the system logs of others, where the sender has no row.
+fn add_signals(set: &SegmentSet, open: &[Erasure], found: &mut BTreeMap<SegmentOrdinal, Waiting>) -> Result<()> {
+    let sealed_upto = set.segments().last().map_or(LogIndex(0), |segment| segment.span().upto);
+    let noted: BTreeMap<_, _> =
+        open.iter().filter(|erasure| erasure.upto <= sealed_upto).map(|erasure| (erasure.user, erasure.upto)).collect();
+    let Some(newest) = noted.values().max() else { return Ok(()) };
+    let is_erased = |record: &SealedRecord| {
+        !record.kind.is_made() && noted.get(&record.sender).is_some_and(|upto| record.index <= *upto)
+    };
+    for segment in set.segments().iter().filter(|segment| segment.span().after < *newest) {
+        let is_known = found.get(&segment.span().first).is_some_and(|known| known.erasure);
+        if !is_known && any_in_system_logs(segment, &is_erased)? {
+            add_erasure(found, segment);
+        }
+    }
+    Ok(())
+}
+
+/// Notes that an erasure waits for a segment.
+pub(super) fn add_erasure(found: &mut BTreeMap<SegmentOrdinal, Waiting>, segment: &Segment) {
+    let (first, since) = (segment.span().first, segment.info().log_time);
+    found.entry(first).or_insert(Waiting { segment: first, since, erasure: true }).erasure = true;
+}
+
+fn any_in_system_logs(segment: &Segment, of: &dyn Fn(&SealedRecord) -> bool) -> Result<bool> {
+    for row in segment.directory() {
+        let row = row?;
+        let is_system_log = matches!(row.conversation.name(), Some(ConversationName::System(_)));
+        if is_system_log && any_kept(segment, row.conversation, (row.first, row.last), of)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Whether a segment holds a body that a note says is to go.

@@ -8,9 +8,10 @@
 //! in one of them, so that after any crash the state restored from segments asks for every merge that they have seen. A crash
 //! leaves the old segments or the new one, each of them whole.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use logstore::id::SegmentOrdinal;
+use logstore::id::{LogIndex, SegmentOrdinal};
 use logstore::io::Disk;
 use logstore::merge::{DropRules, MergePlan, MergeRun};
 use logstore::segment::{BuildOptions, SegmentInfo};
@@ -37,6 +38,19 @@ pub(super) fn missing<'a>(layout: &'a Layout, manifest: &'a Manifest) -> impl It
     };
     let is_carried = |span: &MergedSpan| span.drops.0 == 0 || span.asked_at <= manifest.carried();
     layout.spans().iter().filter(move |span| !has(span) || !is_carried(span))
+}
+
+/// Whether plans are missing, and no published segment knows of any of them: none can be carried out before the next Seal.
+pub(super) fn all_wait_for_seal(layout: &Layout, manifest: &Manifest) -> bool {
+    let known = manifest.checkpoint().map_or(LogIndex(0), |checkpoint| checkpoint.seal.index);
+    missing(layout, manifest).map(|span| span.asked_at).min().is_some_and(|oldest| oldest > known)
+}
+
+/// The part of a layout that the manifest has.
+pub(super) fn carried_out(layout: &Layout, manifest: &Manifest) -> Layout {
+    let missing: BTreeSet<_> = missing(layout, manifest).map(|span| span.first).collect();
+    let spans = layout.spans().iter().filter(|span| !missing.contains(&span.first));
+    Layout::of(spans.copied().collect()).unwrap_or_default()
 }
 
 fn is_whole(manifest: &Manifest, span: &MergedSpan) -> bool {

@@ -81,7 +81,7 @@ async fn next(shard: &Shard, rewrites: &mut Rewrites, when: &MergeWhen) -> Vec<C
 
 /// The plans that are due, for operators: asked for, by policy, and of what waits to be dropped.
 pub(crate) async fn compact_plans(shard: &Shard) -> Result<Vec<CompactPlan>> {
-    let (waiting, _) = rewrites::waiting(shard).await?;
+    let waiting = rewrites::waiting(shard).await?;
     Ok(shard.read(|state, records| {
         let (layout, manifest) = (state.layout(), records.sealed().manifest());
         let asked = merge::missing(layout, manifest).map(|span| Span::of(span, true));

@@ -60,7 +60,8 @@ use crate::Error;
 use crate::raft::checkpoint::Checkpoint;
 
 pub(crate) use around::{Around, restore_around};
-pub(crate) use erasing::run as see_erasures_through;
+pub(crate) use erasing::{CleanShards, run as see_erasures_through};
+pub use erasing::{PendingReason, PendingReplica};
 pub(crate) use installing::{WithoutMerges, install_segments};
 pub(crate) use merge_trigger::{MergeWhen, compact_plans, run as propose_merges};
 pub(crate) use merging::run as run_merges;
@@ -70,12 +71,13 @@ pub(crate) use task::{SealingOptions, run};
 pub(crate) use trigger::{SealWhen, run as propose_seals};
 pub(crate) use turn::Turns;
 
+use erasing::ErasureProgress;
 use trouble::Trouble;
 
 /// What waits to be dropped, for tests.
 #[cfg(test)]
 fn rewrites_of(core: &crate::shard::core::ShardCore) -> crate::Result<Vec<drops::Waiting>> {
-    rewrites::waiting_of(core).map(|(waiting, _)| waiting)
+    rewrites::waiting_of(core)
 }
 
 /// Generations that a `Seal` has frozen, and how far they are published.
@@ -95,6 +97,7 @@ pub(crate) struct Sealing {
     /// Segments were published, a try has failed, or the shard stops.
     published: Notify,
     dropping: Mutex<Dropping>,
+    erasure: ErasureProgress,
     /// Who wants the segments as of the end of a generation.
     wanted: Mutex<Vec<(u64, oneshot::Sender<Arc<SegmentSet>>)>>,
 }
@@ -104,10 +107,6 @@ pub(crate) struct Sealing {
 struct Dropping {
     /// Whether an operator waits for all of it.
     compacting: bool,
-    /// Segments up to this entry were found without an erased body.
-    without_erased: LogIndex,
-    /// What erasures wait for.
-    erasing: &'static str,
 }
 
 struct Progress {
@@ -151,6 +150,7 @@ impl Sealing {
             frozen,
             published,
             dropping: Mutex::default(),
+            erasure: ErasureProgress::default(),
             wanted: Mutex::default(),
         }
     }
@@ -220,8 +220,7 @@ impl Sealing {
             (progress.published, progress.checkpoint, progress.unneeded) = (published, Some(checkpoint), unneeded);
             progress.seals = None;
         }
-        // They may hold what was dropped here already.
-        self.dropping.lock().without_erased = LogIndex(0);
+        self.erasure.segments_replaced();
         self.wake();
     }
 
@@ -293,24 +292,9 @@ impl Sealing {
         self.dropping.lock().compacting
     }
 
-    /// Segments up to this entry were looked at, and none holds an erased body.
-    fn without_erased(&self, upto: LogIndex) {
-        let mut dropping = self.dropping.lock();
-        dropping.without_erased = dropping.without_erased.max(upto);
-    }
-
-    /// Up to which entry that was found.
-    fn is_without_erased(&self) -> LogIndex {
-        self.dropping.lock().without_erased
-    }
-
-    fn tell_erasing(&self, stage: &'static str) {
-        self.dropping.lock().erasing = stage;
-    }
-
-    /// What erasures wait for: "seal", "segments" or "journal".
-    pub(crate) fn erasing(&self) -> &'static str {
-        self.dropping.lock().erasing
+    /// How far the replicas are with the shard's erasures.
+    pub(crate) fn erasure(&self) -> &ErasureProgress {
+        &self.erasure
     }
 
     /// The segments up to a generation that is not published yet, as soon as it is. Nothing if the shard stops before.

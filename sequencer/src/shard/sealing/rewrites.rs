@@ -4,15 +4,18 @@
 //! many messages are recalled meanwhile, but at once if somebody is being erased or an operator asks. Looking costs nothing while
 //! nothing was sealed.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use logstore::SegmentSet;
 use logstore::id::{LogIndex, SegmentOrdinal, TimeMs};
 
 use super::drops::{self, Waiting};
-use super::merge;
+use super::{erasing, merge};
 use crate::runtime;
 use crate::shard::Shard;
 use crate::shard::core::ShardCore;
+use crate::state::Layout;
 use crate::{Command, Error, Result};
 
 /// Rewrites proposed together: they share a Seal.
@@ -60,33 +63,41 @@ impl Rewrites {
         if self.seen == Some(seen) {
             return Ok(());
         }
-        let (waiting, upto) = waiting(shard).await?;
-        if !waiting.iter().any(|waiting| waiting.erasure) {
-            shard.core.sealing().without_erased(upto);
-        }
-        (self.waiting, self.seen) = (waiting, Some(seen));
+        (self.waiting, self.seen) = (waiting(shard).await?, Some(seen));
         Ok(())
     }
 }
 
-/// What waits to be dropped from which segment, and up to which entry segments were looked at. Reads files off the async workers.
-pub(super) async fn waiting(shard: &Shard) -> Result<(Vec<Waiting>, LogIndex)> {
+/// What waits to be dropped from which segment. Reads files off the async workers.
+pub(super) async fn waiting(shard: &Shard) -> Result<Vec<Waiting>> {
     let core = shard.core.clone();
     let looked = runtime::blocking(move || waiting_of(&core));
     looked.await.map_err(|_| Error::Raft { shard: shard.id(), what: "the node is stopping".to_string() })?
 }
 
 /// [`waiting`], here and now.
-pub(super) fn waiting_of(core: &ShardCore) -> Result<(Vec<Waiting>, LogIndex)> {
-    let (set, layout) = {
-        let (state, records) = &*core.read();
-        (records.sealed().clone(), state.layout().clone())
-    };
-    let upto = set.manifest().checkpoint().map_or(LogIndex(0), |checkpoint| checkpoint.seal.index);
+pub(super) fn waiting_of(core: &ShardCore) -> Result<Vec<Waiting>> {
+    let (set, layout) = segments_and_layout(core);
+    waiting_in(core, &set, &layout)
+}
+
+/// Whether a segment of this replica still holds what an erasure has removed. A plan counts only once it is carried out. Reads files.
+pub(super) fn holds_erased(core: &ShardCore) -> Result<bool> {
+    let (set, layout) = segments_and_layout(core);
+    let waiting = waiting_in(core, &set, &merge::carried_out(&layout, set.manifest()))?;
+    Ok(waiting.iter().any(|waiting| waiting.erasure))
+}
+
+fn segments_and_layout(core: &ShardCore) -> (Arc<SegmentSet>, Layout) {
+    let (state, records) = &*core.read();
+    (records.sealed().clone(), state.layout().clone())
+}
+
+fn waiting_in(core: &ShardCore, set: &SegmentSet, layout: &Layout) -> Result<Vec<Waiting>> {
     let of_user = |user| {
         core.look_here(|state| state.conversations_of(user).into_iter().map(|(conversation, _)| conversation).collect())
     };
-    Ok((drops::waiting(&set, &layout, &of_user)?, upto))
+    drops::waiting(set, layout, &erasing::open_erasures(core), &of_user)
 }
 
 /// Whether there are plans that are not carried out.
@@ -101,10 +112,8 @@ fn commands(shard: &Shard, due: &[&Waiting], is_forced: bool) -> Vec<Command> {
     }
     shard.read(|state, records| {
         let manifest = records.sealed().manifest();
-        let known = manifest.checkpoint().map_or(LogIndex(0), |checkpoint| checkpoint.seal.index);
-        let mut missing = merge::missing(state.layout(), manifest).peekable();
-        if missing.peek().is_some() {
-            return if missing.all(|span| span.asked_at > known) { vec![Command::Seal] } else { Vec::new() };
+        if merge::missing(state.layout(), manifest).next().is_some() {
+            return if merge::all_wait_for_seal(state.layout(), manifest) { vec![Command::Seal] } else { Vec::new() };
         }
         if due.is_empty() {
             return Vec::new();

@@ -1,0 +1,44 @@
+//! A node's answer to the question how far erasures have left its files. The question is empty. Bytes are little-endian.
+//!
+//! ```text
+//! answer        version u8 | 0 u8 | count u32 | count x { shard u16 | clean up to entry u64 }
+//! ```
+
+use bytes::{Bytes, BytesMut};
+use logstore::id::{LogIndex, ShardId};
+
+use super::Malformed;
+use super::field::{Fields, Sink};
+use crate::shard::CleanShards;
+
+const VERSION: u8 = 1;
+
+pub(crate) fn encode_clean_shards(clean: &CleanShards) -> Bytes {
+    let mut out = BytesMut::new();
+    out.put(&[VERSION, 0]);
+    out.count(clean.len());
+    for (shard, upto) in clean {
+        out.u16(shard.0);
+        out.u64(upto.0);
+    }
+    out.freeze()
+}
+
+pub(crate) fn decode_clean_shards(bytes: &[u8]) -> Result<CleanShards, Malformed> {
+    let mut fields = Fields::of_version_1(bytes)?;
+    let clean = fields.list(10, |f| Ok((ShardId(f.u16()?), LogIndex(f.u64()?))))?;
+    fields.finish().map(|()| clean.into_iter().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_arrives_whole_or_not_at_all() {
+        let clean = CleanShards::from([(ShardId(0), LogIndex(7)), (ShardId(4095), LogIndex(u64::MAX))]);
+        let bytes = encode_clean_shards(&clean);
+        assert_eq!(decode_clean_shards(&bytes), Ok(clean));
+        assert!((0..bytes.len()).all(|cut| decode_clean_shards(&bytes[..cut]).is_err()));
+    }
+}

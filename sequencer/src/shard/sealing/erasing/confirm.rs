@@ -1,0 +1,60 @@
+//! Asks the other members how far they have cleaned, and ends the erasures that all of them have confirmed.
+//!
+//! Invariant: `Erased` is proposed only on answers of the same round. Every node asks, so that any of them can name the pending
+//! replicas; only leaders propose. One call to a node covers all its shards.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use logstore::id::NodeId;
+
+use super::{POLL, execute};
+use crate::Command;
+use crate::raft::network::Transport;
+use crate::runtime;
+use crate::shard::Shard;
+use crate::state::Erasure;
+
+/// Repeats [`once`] until it is dropped.
+pub(super) async fn forever(shards: &[Arc<Shard>], transport: Option<&dyn Transport>) {
+    loop {
+        once(shards, transport).await;
+        runtime::sleep(POLL).await;
+    }
+}
+
+/// One round for shards that list erasures.
+pub(super) async fn once(shards: &[Arc<Shard>], transport: Option<&dyn Transport>) {
+    if let Some(transport) = transport {
+        join_all(other_members(shards).into_iter().map(|node| ask(shards, transport, node))).await;
+    }
+    join_all(shards.iter().filter(|shard| shard.leads()).map(|shard| end_confirmed(shard))).await;
+}
+
+fn other_members(shards: &[Arc<Shard>]) -> BTreeSet<NodeId> {
+    let groups = shards.iter().filter_map(|shard| shard.group.as_ref());
+    groups.flat_map(|group| group.members().into_iter().filter(move |node| *node != group.node())).collect()
+}
+
+async fn ask(shards: &[Arc<Shard>], transport: &dyn Transport, node: NodeId) {
+    let answer = transport.clean_shards(node).await;
+    for shard in shards {
+        let of_shard = answer.as_ref().map(|clean| clean.get(&shard.id()).copied().unwrap_or_default());
+        shard.core.sealing().erasure().answered(node, of_shard.map_err(|reason| *reason));
+    }
+}
+
+async fn end_confirmed(shard: &Shard) {
+    let listed = shard.read(|state, _| state.erasures().list().to_vec());
+    for erasure in listed {
+        if !shard.replicas_pending(&erasure).is_empty() {
+            continue;
+        }
+        let Erasure { user, upto, .. } = erasure;
+        match execute(shard, Command::Erased { user, upto }).await {
+            Ok(_) => tracing::info!(shard = shard.id().0, user = user.0, "an erasure is done on every replica"),
+            Err(error) => return tracing::debug!(%error, "an erasure is ended later"),
+        }
+    }
+}

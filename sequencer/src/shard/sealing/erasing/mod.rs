@@ -1,0 +1,95 @@
+//! Carries erasures through until no file of any replica decodes to what was erased.
+//!
+//! ```text
+//!   every replica (`clean`)    Erase applied --> sealed --> segments rewritten --> journal zeroed --> clean
+//!   the leader (`confirm`)     asks all members until each is clean --> Erased: no longer listed
+//! ```
+//!
+//! Invariants: an erasure stays listed in the shard's state until every member has reported that its files are clean. A replica
+//! keeps its progress in memory only, and cleans again after a restart; every step can be repeated.
+
+mod clean;
+mod confirm;
+mod progress;
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::select;
+use logstore::Journal;
+use logstore::id::LogIndex;
+
+use crate::raft::network::Transport;
+use crate::runtime;
+use crate::shard::Shard;
+use crate::shard::core::ShardCore;
+use crate::state::Erasure;
+use crate::{Command, Error, Outcome, Result};
+
+pub(crate) use progress::{CleanShards, ErasureProgress};
+pub use progress::{PendingReason, PendingReplica};
+
+/// How often a step is checked again.
+const POLL: Duration = Duration::from_millis(200);
+
+/// A replica whose files may still hold what the erasures up to an entry removed.
+struct Unclean {
+    shard: Arc<Shard>,
+    upto: LogIndex,
+}
+
+/// Carries the erasures of a node's shards through until the node stops. `transport` is `None` on a node that is alone.
+pub(crate) async fn run(shards: Vec<Arc<Shard>>, journal: Journal, transport: Option<Arc<dyn Transport>>) {
+    while !shards.iter().any(|shard| shard.core.is_stopped()) {
+        // Off the workers: a read waits for whoever holds the state, and a waiting worker holds up other tasks.
+        let all = shards.clone();
+        let Ok(erasing) = runtime::blocking(move || with_erasures(all)).await else { return };
+        let unclean: Vec<Unclean> = erasing.iter().filter_map(unclean).collect();
+        if !unclean.is_empty() {
+            // Earlier erasures finish, and the status stays current, however long this takes.
+            let confirming = pin!(confirm::forever(&erasing, transport.as_deref()));
+            select(pin!(clean::clean(&shards, &journal, &unclean)), confirming).await;
+        }
+        confirm::once(&erasing, transport.as_deref()).await;
+        runtime::sleep(POLL).await;
+    }
+}
+
+fn with_erasures(mut shards: Vec<Arc<Shard>>) -> Vec<Arc<Shard>> {
+    shards.retain(|shard| shard.read(|state, _| !state.erasures().list().is_empty()));
+    shards
+}
+
+fn unclean(shard: &Arc<Shard>) -> Option<Unclean> {
+    let upto = open_erasures(&shard.core).iter().map(|erasure| erasure.upto).max()?;
+    Some(Unclean { shard: shard.clone(), upto })
+}
+
+/// The listed erasures of which this replica's files are not known to be clean.
+pub(super) fn open_erasures(core: &ShardCore) -> Vec<Erasure> {
+    let clean_upto = core.sealing().erasure().clean_upto();
+    core.read().0.erasures().list().iter().filter(|erasure| erasure.upto > clean_upto).copied().collect()
+}
+
+async fn execute(shard: &Shard, command: Command) -> Result<Outcome> {
+    shard.execute(command).await.map_err(|why| Error::Refused { shard: shard.id(), why })
+}
+
+/// Waits before a step is checked again; fails if the shard has stopped.
+async fn pause(shard: &Shard) -> Result<()> {
+    if shard.core.is_stopped() {
+        return Err(stopping(shard));
+    }
+    runtime::sleep(POLL).await;
+    Ok(())
+}
+
+/// Runs work that reads files off the async workers.
+async fn off_workers<T: Send + 'static>(shard: &Shard, work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    runtime::blocking(work).await.map_err(|_| stopping(shard))?
+}
+
+fn stopping(shard: &Shard) -> Error {
+    Error::Raft { shard: shard.id(), what: "the node is stopping".to_string() }
+}

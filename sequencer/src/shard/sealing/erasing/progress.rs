@@ -1,0 +1,156 @@
+//! How far the replicas of one shard are with its erasures, as far as this node knows.
+//!
+//! Invariant: `clean_upto` only covers files that were checked. Segments installed from another replica reset it.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use logstore::id::{LogIndex, NodeId, ShardId};
+use parking_lot::Mutex;
+
+use crate::shard::Shard;
+use crate::state::Erasure;
+
+/// A node's answer: for each of its replicas, the entry up to which erasures have left its files.
+pub(crate) type CleanShards = BTreeMap<ShardId, LogIndex>;
+
+/// A replica that keeps an erasure pending.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PendingReplica {
+    /// The node that holds the replica.
+    pub node: NodeId,
+    /// Why it has not confirmed the erasure.
+    pub reason: PendingReason,
+}
+
+/// Why a replica has not confirmed an erasure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PendingReason {
+    /// It is still cleaning its files.
+    Cleaning,
+    /// Its node does not answer.
+    Unreachable,
+    /// Its node runs a release that cannot confirm erasures.
+    OldRelease,
+}
+
+impl fmt::Display for PendingReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            PendingReason::Cleaning => "cleaning",
+            PendingReason::Unreachable => "unreachable",
+            PendingReason::OldRelease => "old_release",
+        })
+    }
+}
+
+/// The progress of one shard's erasures.
+#[derive(Default)]
+pub(crate) struct ErasureProgress(Mutex<Known>);
+
+#[derive(Default)]
+struct Known {
+    /// The step that this replica is at.
+    stage: &'static str,
+    clean_upto: LogIndex,
+    /// How often segments of another replica have replaced this one's.
+    installs: u64,
+    /// The last answer of each other member.
+    others: BTreeMap<NodeId, Result<LogIndex, PendingReason>>,
+}
+
+impl ErasureProgress {
+    /// The entry up to which erasures have left this replica's files.
+    pub(crate) fn clean_upto(&self) -> LogIndex {
+        self.0.lock().clean_upto
+    }
+
+    /// The step that this replica is at, for people.
+    pub(crate) fn stage(&self) -> &'static str {
+        self.0.lock().stage
+    }
+
+    /// Segments of another replica have replaced this one's. They may hold what was dropped here already.
+    pub(crate) fn segments_replaced(&self) {
+        let mut known = self.0.lock();
+        known.clean_upto = LogIndex(0);
+        known.installs += 1;
+    }
+
+    pub(super) fn enter(&self, stage: &'static str) {
+        self.0.lock().stage = stage;
+    }
+
+    /// Taken before cleaning begins, and handed to [`ErasureProgress::cleaned`].
+    pub(super) fn installs(&self) -> u64 {
+        self.0.lock().installs
+    }
+
+    /// Records a finished cleaning, unless the segments were replaced meanwhile.
+    pub(super) fn cleaned(&self, upto: LogIndex, installs: u64) {
+        let mut known = self.0.lock();
+        if known.installs == installs {
+            known.clean_upto = known.clean_upto.max(upto);
+            known.stage = "replicas";
+        }
+    }
+
+    pub(super) fn answered(&self, node: NodeId, answer: Result<LogIndex, PendingReason>) {
+        self.0.lock().others.insert(node, answer);
+    }
+
+    fn pending(&self, here: NodeId, members: &[NodeId], upto: LogIndex) -> Vec<PendingReplica> {
+        let known = self.0.lock();
+        let pending = |&node: &NodeId| {
+            let answer = if node == here { Some(Ok(known.clean_upto)) } else { known.others.get(&node).copied() };
+            match answer {
+                Some(Ok(clean_upto)) if clean_upto >= upto => None,
+                Some(Ok(_)) | None => Some(PendingReplica { node, reason: PendingReason::Cleaning }),
+                Some(Err(reason)) => Some(PendingReplica { node, reason }),
+            }
+        };
+        members.iter().filter_map(pending).collect()
+    }
+}
+
+impl Shard {
+    /// The replicas that have not confirmed an erasure, ascending by node, as of their last answers to this node.
+    pub fn replicas_pending(&self, erasure: &Erasure) -> Vec<PendingReplica> {
+        let Some(group) = &self.group else { return Vec::new() };
+        self.core.sealing().erasure().pending(group.node(), &group.members(), erasure.upto)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reasons(progress: &ErasureProgress, upto: u64) -> Vec<(u64, PendingReason)> {
+        let pending = progress.pending(NodeId(1), &[1, 2, 3].map(NodeId), LogIndex(upto));
+        pending.into_iter().map(|replica| (replica.node.0, replica.reason)).collect()
+    }
+
+    #[test]
+    fn a_member_is_pending_until_it_reports_clean_files() {
+        let progress = ErasureProgress::default();
+        assert_eq!(reasons(&progress, 7), [1, 2, 3].map(|node| (node, PendingReason::Cleaning)));
+        progress.cleaned(LogIndex(7), progress.installs());
+        progress.answered(NodeId(2), Ok(LogIndex(6)));
+        progress.answered(NodeId(3), Err(PendingReason::OldRelease));
+        assert_eq!(reasons(&progress, 7), [(2, PendingReason::Cleaning), (3, PendingReason::OldRelease)]);
+        progress.answered(NodeId(3), Ok(LogIndex(9)));
+        assert_eq!(reasons(&progress, 6), []);
+    }
+
+    #[test]
+    fn installed_segments_void_a_cleaning_that_is_finished_or_under_way() {
+        let progress = ErasureProgress::default();
+        progress.cleaned(LogIndex(7), progress.installs());
+        let before = progress.installs();
+        progress.segments_replaced();
+        progress.cleaned(LogIndex(9), before);
+        assert_eq!(progress.clean_upto(), LogIndex(0));
+    }
+}

@@ -1,0 +1,89 @@
+//! Erasure in a cluster: done means done in the files of every node.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use crate::house::PATIENCE;
+use crate::search::{found_in_files, secret};
+use crate::three_nodes::ThreeNodes;
+
+/// Three nodes that all hold two messages of bob, one of them sealed, and one of alice.
+struct Chat {
+    cluster: ThreeNodes,
+    /// Bob's two, then alice's.
+    texts: [String; 3],
+}
+
+impl Chat {
+    fn begin() -> Chat {
+        let cluster = ThreeNodes::start(2);
+        ["alice", "bob"].iter().for_each(|name| cluster.sign_in(name));
+        let texts = ["sealed", "unsealed", "kept"].map(secret);
+        cluster.run(1, &["send", "--to", "alice", &texts[0], "--profile", "bob"]).done();
+        cluster.admin(1, &["shard", "seal", "--all"]);
+        cluster.run(1, &["send", "--to", "alice", &texts[1], "--profile", "bob"]).done();
+        cluster.run(1, &["send", "--to", "bob", &texts[2], "--profile", "alice"]).done();
+        let chat = Chat { cluster, texts };
+        wait_until(|| (1..=3).all(|node| chat.found(node).len() == 3));
+        chat
+    }
+
+    fn found(&self, node: usize) -> BTreeSet<&str> {
+        found_in_files(&self.cluster.data(node), &self.texts.each_ref().map(String::as_str))
+    }
+
+    fn assert_only_alice_is_left(&self, node: usize) {
+        assert_eq!(self.found(node), BTreeSet::from([self.texts[2].as_str()]), "node {node}");
+    }
+
+    fn status(&self, node: usize) -> Vec<Value> {
+        self.cluster.admin(node, &["user", "erase", "--status"])
+    }
+}
+
+fn wait_until(mut holds: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !holds() {
+        assert!(began.elapsed() < PATIENCE, "it does not happen in time");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+#[test]
+fn a_node_that_leads_no_shard_is_clean_when_the_erasure_is_done() {
+    let chat = Chat::begin();
+    chat.cluster.admin(1, &["cluster", "transfer", "--from", "3"]);
+    let done = chat.cluster.admin(3, &["user", "erase", "bob"]).remove(0);
+    (1..=3).rev().for_each(|node| chat.assert_only_alice_is_left(node));
+    assert_eq!((&done["done"], &done["nodes_pending"]), (&json!(true), &json!([])));
+}
+
+#[test]
+fn a_stopped_node_keeps_the_erasure_pending_until_it_returns() {
+    let mut chat = Chat::begin();
+    chat.cluster.admin(1, &["cluster", "transfer", "--from", "3"]);
+    chat.cluster.kill(3);
+    chat.cluster.admin(1, &["user", "erase", "bob", "--no-wait"]);
+    let only_node_3 = json!([{"node": 3, "reason": "unreachable"}]);
+    wait_until(|| {
+        let pending = chat.status(2);
+        assert_eq!(pending.len(), 2, "no shard is done without node 3: {pending:?}");
+        pending.iter().all(|shard| shard["nodes_pending"] == only_node_3 && shard["waits_for"] == "replicas")
+    });
+    [1, 2].into_iter().for_each(|node| chat.assert_only_alice_is_left(node));
+    assert_eq!(chat.found(3).len(), 3);
+
+    let data = chat.cluster.data(1);
+    let again = ["user", "erase", "bob", "--timeout", "1s", "--data-dir", data.to_str().unwrap()];
+    let text = chat.cluster.run(1, &again).ended_with(1);
+    assert!([text.words(), text.complaint()].iter().all(|output| output.contains("node 3 (unreachable)")), "{text}");
+    let row = chat.cluster.run(1, &[&again[..], &["-o", "json"]].concat()).ended_with(1).json().remove(0);
+    assert_eq!(row["done"], false);
+    assert!(row["nodes_pending"].as_array().unwrap().contains(&only_node_3[0]), "{row}");
+
+    chat.cluster.spawn(3);
+    wait_until(|| chat.status(1).is_empty());
+    (1..=3).rev().for_each(|node| chat.assert_only_alice_is_left(node));
+}

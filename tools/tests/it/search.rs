@@ -1,0 +1,65 @@
+//! Searches every file of a data directory for texts. Segments are compressed, so they are also searched decoded.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use logstore::segment::{BlockCache, Item, Segment};
+
+/// Every secret begins with this, so that one pass finds all of them.
+const PREFIX: &str = "SECRET-";
+
+/// A text that occurs nowhere else, short enough for a reaction.
+pub fn secret(name: &str) -> String {
+    format!("{PREFIX}{name}-{:08x}", rand::random::<u32>())
+}
+
+/// Those of `secrets` that some bytes contain.
+pub fn found_in_bytes<'a>(bytes: &[u8], secrets: &[&'a str]) -> BTreeSet<&'a str> {
+    const ZEROS: [u8; 4096] = [0; 4096];
+    let mut found = BTreeSet::new();
+    // Most of a journal file is zeros, which an unoptimized build would crawl through.
+    for (page, chunk) in bytes.chunks(ZEROS.len()).enumerate().filter(|(_, chunk)| **chunk != ZEROS) {
+        let starts = chunk.iter().enumerate().filter(|(_, byte)| **byte == PREFIX.as_bytes()[0]);
+        for (at, _) in starts {
+            let rest = &bytes[page * ZEROS.len() + at..];
+            found.extend(secrets.iter().filter(|secret| rest.starts_with(secret.as_bytes())));
+        }
+    }
+    found
+}
+
+/// Those of `secrets` that any file below a directory holds. A node may be running on it.
+pub fn found_in_files<'a>(dir: &Path, secrets: &[&'a str]) -> BTreeSet<&'a str> {
+    loop {
+        let before = files(dir);
+        let contents: Option<Vec<_>> = before.iter().map(|file| found_in_file(file, secrets)).collect();
+        match contents {
+            Some(found) => return found.into_iter().flatten().collect(),
+            None => assert_ne!(files(dir), before, "a file below {} cannot be read", dir.display()),
+        }
+    }
+}
+
+/// `None` if the file cannot be read: the node may have renamed or removed it meanwhile.
+fn found_in_file<'a>(path: &Path, secrets: &[&'a str]) -> Option<BTreeSet<&'a str>> {
+    let mut found = found_in_bytes(&std::fs::read(path).ok()?, secrets);
+    if path.extension().is_some_and(|extension| extension == "segment") {
+        let (disk, cache) = (logstore::io::read_only(path.parent()?), Arc::new(BlockCache::new(1 << 20)));
+        let segment = Arc::new(Segment::open(&disk, path.file_name()?.to_str()?, &cache).ok()?);
+        for item in segment.items() {
+            if let Item::Record(record) = item.ok()? {
+                found.extend(record.body.kept().into_iter().flat_map(|body| found_in_bytes(body, secrets)));
+            }
+        }
+        for row in segment.delta_rows() {
+            found.extend(row.ok()?.value.into_iter().flat_map(|value| found_in_bytes(&value, secrets)));
+        }
+    }
+    Some(found)
+}
+
+fn files(dir: &Path) -> BTreeSet<PathBuf> {
+    let paths = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    paths.flat_map(|path| if path.is_dir() { files(&path) } else { BTreeSet::from([path]) }).collect()
+}
