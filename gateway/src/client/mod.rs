@@ -51,7 +51,7 @@ pub use outside::{Webhook, WokenDevice};
 pub use push::{Push, Pushes};
 pub use sequencer::state::{Friendship, WhoMayWrite, WhoSees};
 pub use sequencer::{FriendStep, GroupEdited, GroupSet, Joining, Kept, LinkId, Marks, MediaAbout, NewMarks, Retention};
-pub use session::{Session, SessionOptions, SessionSender, Ticket, TokenSource};
+pub use session::{PushObserver, Session, SessionOptions, SessionSender, Ticket, TokenSource};
 pub use tls::Tls;
 pub use types::{
     CompactPlan, Conversation, ConversationPage, Erasure, Group, HistoryPage, HistoryQuery, Member, MemberPage,

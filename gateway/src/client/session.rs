@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::outbox::BatchLimits;
-use super::{Backlog, Connection, Error, Event, MessageClock, Options, Outgoing, Progress, SendOutcome, User};
+use super::{Backlog, Connection, Error, Event, MessageClock, Options, Outgoing, Progress, Push, SendOutcome, User};
 use driver::{Driver, Ends};
 
 mod driver;
@@ -35,6 +35,24 @@ impl TokenSource for String {
     fn token(&self, _rejected: bool) -> Pin<Box<dyn Future<Output = Result<String, Error>> + Send + '_>> {
         Box::pin(std::future::ready(Ok(self.clone())))
     }
+}
+
+/// Sees a session's pushes as the server sent them, before records are deduplicated and ordered. For checkers and diagnostics.
+///
+/// It is called on the session's task and must not block.
+pub trait PushObserver: Send + Sync + 'static {
+    /// A new connection was made: the pushes that follow arrive on it.
+    fn connected(&mut self);
+
+    /// A push arrived.
+    fn pushed(&mut self, push: &Push);
+}
+
+/// Observes nothing.
+impl PushObserver for () {
+    fn connected(&mut self) {}
+
+    fn pushed(&mut self, _: &Push) {}
 }
 
 /// How a session behaves.
@@ -126,11 +144,21 @@ impl Ticket {
 impl Session {
     /// Makes the first connection; fails if that fails. Later ones are made by themselves.
     pub async fn start(server: &str, options: SessionOptions, tokens: Arc<dyn TokenSource>) -> Result<Session, Error> {
+        Session::start_observed(server, options, tokens, Box::new(())).await
+    }
+
+    /// The same, with an observer of every push.
+    pub async fn start_observed(
+        server: &str,
+        options: SessionOptions,
+        tokens: Arc<dyn TokenSource>,
+        observer: Box<dyn PushObserver>,
+    ) -> Result<Session, Error> {
         let (commands, command_queue) = mpsc::channel(COMMANDS_MAX);
         let (event_queue, events) = mpsc::channel(EVENT_GROUPS_MAX);
         let (now, now_seen) = watch::channel(None);
         let (end, end_seen) = watch::channel(None);
-        let ends = Ends { commands: command_queue, events: event_queue, now };
+        let ends = Ends { commands: command_queue, events: event_queue, now, observer };
         let (mut driver, standing) = Driver::start(server, options, tokens, ends).await?;
         tokio::spawn(async move {
             let error = driver.run(standing).await;

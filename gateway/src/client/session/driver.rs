@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
 use super::stall::Stall;
-use super::{Now, Owner, SessionOptions, TokenSource};
+use super::{Now, Owner, PushObserver, SessionOptions, TokenSource};
 use crate::client::inbox::{Fill, Inbox};
 use crate::client::outbox::{BatchLimits, Outbox};
 use crate::client::{
@@ -28,6 +28,7 @@ pub(super) struct Ends {
     pub(super) commands: mpsc::Receiver<Vec<(Outgoing, Owner)>>,
     pub(super) events: mpsc::Sender<Vec<Event>>,
     pub(super) now: watch::Sender<Option<Now>>,
+    pub(super) observer: Box<dyn PushObserver>,
 }
 
 /// What the task owns.
@@ -146,6 +147,7 @@ impl Driver {
             bodies: self.options.attach && self.options.backlog != Backlog::Skip,
         };
         let welcome = connection.hello(greeting).await?;
+        self.ends.observer.connected();
         self.inbox.connected(welcome.user.id, &welcome.history);
         let (user, clock) = (welcome.user.clone(), welcome.clock);
         self.out.push(Event::Online { user: user.clone(), history: welcome.history.clone() });
@@ -313,6 +315,7 @@ impl Driver {
 
     fn take_push(&mut self, push: Push, come_back_after: &mut Duration) {
         let now_ms = self.now_ms();
+        self.ends.observer.pushed(&push);
         let out = &mut self.out;
         match push {
             Push::Deliver { records, step } => self.inbox.deliver(records, step, now_ms, out),
