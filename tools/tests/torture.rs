@@ -67,6 +67,7 @@ fn a_node_that_is_killed_and_paused_keeps_every_promise() {
         (figures["sends"].as_u64().unwrap(), figures["acked"].as_u64().unwrap())
     );
     assert_eq!(lines["deliver"], figures["deliveries"].as_u64().unwrap());
+    assert_eq!(lines["push"], figures["pushes"].as_u64().unwrap());
     assert!(lines["refuse"] > 0 && lines["read"] > 0 && lines["fault"] > 0 && lines["unread"] > 0, "{lines:?}");
     assert_eq!(lines["final"], lines["deliver"], "everybody was given what they may read, each record once");
 }
@@ -106,6 +107,9 @@ fn what_cannot_be_tried_is_refused_before_anything_starts() {
     };
     refused(&["--faults=partition"], "partition needs 3 nodes, and there are 1");
     refused(&["--faults=kill-gateway"], "kill-gateway needs gateways of their own");
+    refused(&["--faults=kill-all", "--overlap"], "kill-all cannot overlap other faults");
+    refused(&["--schedule=1 kill n2 1"], "there is no \"n2\" among 1 nodes");
+    refused(&["--server-binary=/no/such/skein"], "no such file");
     refused(&["--duration=3s"], "no fault fits into 3 s");
     refused(&["--pause-min=6s"], "faults last from 6 to 5 s");
     refused(&["--nodes=2"], "--nodes 2: an odd number");

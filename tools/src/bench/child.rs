@@ -9,14 +9,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use parking_lot::Mutex;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tokio::net::TcpSocket;
 
 /// A node on an empty directory is ready in well under a second; one that replays a large journal takes longer.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
+pub const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Longest wait for a drained node to end.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Between two looks.
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+pub const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A key of the configuration, and its value.
 pub type Setting = (&'static str, &'static str);
@@ -54,8 +55,20 @@ impl ChildNode {
         settings: &[Setting],
         arguments: &[String],
     ) -> anyhow::Result<ChildNode> {
+        ChildNode::spawn_binary(None, data_dir, listen, http, settings, arguments)
+    }
+
+    /// The same, from another `skein` binary if one is given.
+    pub fn spawn_binary(
+        binary: Option<&Path>,
+        data_dir: &Path,
+        listen: SocketAddr,
+        http: SocketAddr,
+        settings: &[Setting],
+        arguments: &[String],
+    ) -> anyhow::Result<ChildNode> {
         std::fs::create_dir_all(data_dir).with_context(|| format!("cannot create {}", data_dir.display()))?;
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = Command::new(binary.map_or_else(std::env::current_exe, |path| Ok(path.to_owned()))?);
         // What is meant for another node, or for commands that ask one, does not configure this one.
         for (name, _) in std::env::vars_os().filter(|(name, _)| is_ours(name)) {
             command.env_remove(name);
@@ -85,6 +98,19 @@ impl ChildNode {
         self.child.try_wait()
     }
 
+    /// Sends it a signal.
+    pub fn signal(&self, signal: Signal) -> std::io::Result<()> {
+        Ok(kill_process(Pid::from_child(&self.child), signal)?)
+    }
+
+    /// Stops it with SIGSTOP, and returns when all its threads have stopped: on a busy machine they run on for milliseconds.
+    pub fn pause(&self) -> std::io::Result<()> {
+        self.signal(Signal::STOP)?;
+        let changes = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        waitid(WaitId::Pid(Pid::from_child(&self.child)), changes)?;
+        Ok(())
+    }
+
     /// Fails if it has ended.
     pub fn runs(&mut self) -> anyhow::Result<()> {
         match self.ended()? {
@@ -95,8 +121,7 @@ impl ChildNode {
 
     /// Asks it to finish what is in flight and end.
     pub fn drain(mut self) -> anyhow::Result<()> {
-        let pid = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(pid, rustix::process::Signal::TERM)?;
+        self.signal(Signal::TERM)?;
         let deadline = Instant::now() + STOP_TIMEOUT;
         while Instant::now() < deadline {
             if let Some(status) = self.child.try_wait()? {

@@ -208,8 +208,14 @@ pub fn place_gateways_with(
 impl GatewayChild {
     /// Starts it with these arguments besides, and does not wait: it is ready when a core answers.
     pub fn spawn(&self, arguments: &[String]) -> anyhow::Result<ChildNode> {
+        self.spawn_binary(None, arguments)
+    }
+
+    /// The same, from another `skein` binary if one is given.
+    pub fn spawn_binary(&self, binary: Option<&Path>, arguments: &[String]) -> anyhow::Result<ChildNode> {
         let roles = ["--roles", "gateway", "--core", &self.cores].map(str::to_owned);
-        ChildNode::spawn(&self.dir, self.listen, self.http, &[], &[&roles[..], &self.arguments, arguments].concat())
+        let arguments = [&roles[..], &self.arguments, arguments].concat();
+        ChildNode::spawn_binary(binary, &self.dir, self.listen, self.http, &[], &arguments)
     }
 }
 
@@ -226,8 +232,18 @@ impl ClusterChild {
 
     /// Starts it, and does not wait: it is ready when a majority is there.
     pub fn spawn(&self, settings: &[Setting], arguments: &[String]) -> anyhow::Result<ChildNode> {
+        self.spawn_binary(None, settings, arguments)
+    }
+
+    /// The same, from another `skein` binary if one is given.
+    pub fn spawn_binary(
+        &self,
+        binary: Option<&Path>,
+        settings: &[Setting],
+        arguments: &[String],
+    ) -> anyhow::Result<ChildNode> {
         let arguments = [&self.arguments[..], arguments].concat();
-        ChildNode::spawn(&self.data_dir, self.listen, self.http, settings, &arguments)
+        ChildNode::spawn_binary(binary, &self.data_dir, self.listen, self.http, settings, &arguments)
     }
 }
 

@@ -11,6 +11,9 @@ pub const BURST_MAX: usize = 8;
 /// Messages that a choice sends in the mean: 8 of 10 choices send 4.5.
 pub const MESSAGES_A_CHOICE: f64 = 3.6;
 
+/// The same when every burst is cut to one message.
+pub const SINGLE_MESSAGES_A_CHOICE: f64 = 0.8;
+
 /// A choice.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Act {

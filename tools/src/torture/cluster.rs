@@ -1,5 +1,6 @@
 //! Nodes of this command's own: real processes, in a directory that goes with them.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Instant;
@@ -11,7 +12,7 @@ use super::disk::Disk;
 use super::fault::FaultKind;
 use super::gateway::Gateway;
 use super::history::Replica;
-use super::network::{self, Network, Settled};
+use super::network::{self, Home, Network, Settled};
 use super::node::Node;
 use super::partition::Cut;
 use crate::bench::disk_syncs::{self, SyncsUpto};
@@ -27,6 +28,8 @@ pub struct Cluster {
     gateways: Vec<Gateway>,
     /// `None` of one that is alone.
     network: Option<Network>,
+    /// What is cut of each node's network.
+    cuts: BTreeMap<Replica, Cut>,
     /// What the nodes have counted in all their lives.
     counted: Page,
     // Goes after the nodes.
@@ -40,6 +43,8 @@ pub struct Wanted {
     pub nodes: u16,
     /// How many gateways of their own.
     pub gateways: u16,
+    /// The binary that each is started from; `None`: this one.
+    pub binary: Option<PathBuf>,
     /// Each is started with these besides.
     pub arguments: Vec<String>,
     /// With disks whose power can be cut.
@@ -63,9 +68,12 @@ impl Cluster {
             None => Settled::alone(dir.path(), SHARDS, wanted.gateways)?,
             Some(network) => network.settle(dir.path(), wanted.nodes, wanted.gateways)?,
         };
-        let nodes = nodes.into_iter().map(|node| Node::new(node, &wanted.arguments)).collect();
-        let gateways = gateways.into_iter().map(|gateway| Gateway::new(gateway, &wanted.arguments)).collect();
-        let mut cluster = Cluster { nodes, gateways, network, counted: Page::default(), dir };
+        let nodes = nodes.into_iter().map(|node| Node::new(node, wanted.binary.clone(), &wanted.arguments)).collect();
+        let gateways = gateways
+            .into_iter()
+            .map(|gateway| Gateway::new(gateway, wanted.binary.clone(), &wanted.arguments))
+            .collect();
+        let mut cluster = Cluster { nodes, gateways, network, cuts: BTreeMap::new(), counted: Page::default(), dir };
         cluster.nodes.iter_mut().zip(disks).for_each(|(node, disk)| node.disk = Some(disk));
         cluster.nodes.iter_mut().try_for_each(Node::spawn)?;
         cluster.nodes.iter_mut().try_for_each(Node::wait_until_ready)?;
@@ -121,6 +129,7 @@ impl Cluster {
             FaultKind::KillGateway => self.gateway(replica)?.kill(),
             FaultKind::SyncFails => self.node(replica)?.fail_to_sync()?,
             FaultKind::Pause => self.node(replica)?.pause()?,
+            FaultKind::PauseGateway => self.gateway(replica)?.pause()?,
             // What is cut changes while it lasts.
             FaultKind::Partition => {}
         }
@@ -135,9 +144,10 @@ impl Cluster {
         Ok(holds)
     }
 
-    /// Cuts this of a node's network, and nothing else.
+    /// Cuts this of a node's network, instead of what was cut of it before.
     pub fn cut(&mut self, replica: Replica, cut: Cut) -> anyhow::Result<()> {
-        let ways = cut.ways(replica.0, self.nodes.len() as u16);
+        self.cuts.insert(replica, cut);
+        let ways = self.cuts.iter().flat_map(|(node, cut)| cut.ways(node.0, self.nodes.len() as u16)).collect();
         self.network.as_ref().context("a node that is alone has no network")?.cut(ways)
     }
 
@@ -155,9 +165,20 @@ impl Cluster {
                 self.nodes.iter_mut().try_for_each(|node| node.start_again(kind))?;
                 self.nodes.iter_mut().try_for_each(Node::wait_until_ready)
             }
-            FaultKind::Pause => self.node(replica)?.signal(Signal::CONT),
+            FaultKind::Pause => self.node(replica)?.resume(),
+            FaultKind::PauseGateway => self.gateway(replica)?.resume(),
             FaultKind::Partition => self.cut(replica, Cut::Nothing),
         }
+    }
+
+    /// Starts a node or gateway that was killed, without waiting for it. Returns where its HTTP port is.
+    pub fn spawn(&mut self, replica: Replica) -> anyhow::Result<(Home, SocketAddr)> {
+        if usize::from(replica.0) > self.nodes.len() {
+            let gateway = self.gateway(replica)?;
+            return gateway.spawn().map(|()| gateway.http());
+        }
+        let node = self.node(replica)?;
+        node.spawn().map(|()| node.http())
     }
 
     /// Fails if a process ended that nobody killed.

@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::act::{Act, Who, choose};
+use super::frames::FrameRecorder;
 use super::history::{Change, Op, Replica};
 use super::recorder::Recorder;
 use super::stage::{Place, change_of};
@@ -57,6 +58,12 @@ pub struct Device {
     pub token: String,
     /// Where it may connect: the nodes, then gateways of their own.
     pub listen: Vec<SocketAddr>,
+    /// Its position in `listen` at first, so that every process has clients. Later it chooses by chance.
+    pub first_entry: Option<usize>,
+    /// It never cuts its connection or dies on purpose.
+    pub keeps_connection: bool,
+    /// It sends one message where it would send a burst.
+    pub sends_singly: bool,
     /// Where it may write.
     pub places: Vec<Place>,
     /// If it is one.
@@ -121,7 +128,7 @@ impl Device {
 
     async fn begin(&mut self, progress: &Progress) -> anyhow::Result<Life> {
         loop {
-            let anywhere = self.chance.random_range(0..self.listen.len());
+            let anywhere = self.first_entry.take().unwrap_or_else(|| self.chance.random_range(0..self.listen.len()));
             let at = self.witness.as_ref().map_or(anywhere, |witness| witness.at);
             let options = SessionOptions {
                 device: format!("torture of {}", self.user),
@@ -131,9 +138,11 @@ impl Device {
                 backoff_max: Duration::from_millis(500),
                 ..SessionOptions::default()
             };
-            match Session::start(&self.listen[at].to_string(), options, Arc::new(self.token.clone())).await {
+            let (server, replica) = (self.listen[at].to_string(), Replica(at as u16 + 1));
+            let frames = Box::new(FrameRecorder::new(self.user, replica, self.recorder.clone()));
+            match Session::start_observed(&server, options, Arc::new(self.token.clone()), frames).await {
                 Ok(session) => {
-                    let (sender, replica) = (session.sender(), Replica(at as u16 + 1));
+                    let sender = session.sender();
                     let (tickets, requests) = (FuturesUnordered::new(), FuturesUnordered::new());
                     return Ok(Life { session, sender, replica, tickets, requests, under_way: HashMap::new() });
                 }
@@ -249,7 +258,7 @@ impl Device {
     async fn act(&mut self, life: &mut Life, pipeline: u32) -> anyhow::Result<bool> {
         match choose(&mut self.chance, self.user, &self.places, |at| self.inside.contains(&at)) {
             Act::Send(conversation, count) if life.tickets.len() + count <= UNSETTLED_MAX => {
-                self.send(life, pipeline, conversation, count).await?;
+                self.send(life, pipeline, conversation, if self.sends_singly { 1 } else { count }).await?;
             }
             Act::Read(conversation) if life.requests.len() < REQUESTS_MAX => {
                 life.requests.push(Box::pin(self.read(life, conversation)));
@@ -257,6 +266,7 @@ impl Device {
             Act::Change(conversation, who) if life.requests.len() < REQUESTS_MAX => {
                 life.requests.push(Box::pin(self.change(life, conversation, who)));
             }
+            Act::Cut | Act::Die if self.keeps_connection => {}
             Act::Cut => {
                 // Without a connection there is nothing to cut.
                 if let Ok(Ok(connection)) = timeout(Duration::ZERO, life.sender.connection()).await {

@@ -16,6 +16,8 @@ pub enum FaultKind {
     KillGateway,
     /// SIGSTOP, and SIGCONT later.
     Pause,
+    /// The same of a gateway of its own.
+    PauseGateway,
     /// Cut off from the other nodes, in both directions or in one.
     Partition,
     /// kill -9, and everything is gone that the disk was not made to sync.
@@ -36,6 +38,7 @@ impl FaultKind {
             FaultKind::KillAll => "kill-all",
             FaultKind::KillGateway => "kill-gateway",
             FaultKind::Pause => "pause",
+            FaultKind::PauseGateway => "pause-gateway",
             FaultKind::Partition => "partition",
             FaultKind::Power => "power",
             FaultKind::PowerAll => "power-all",
@@ -46,7 +49,7 @@ impl FaultKind {
 
     /// Whom it hits, for people.
     pub fn whom(self, replica: Replica) -> String {
-        if self == FaultKind::KillGateway { format!("gateway {}", replica.0) } else { replica.name() }
+        if self.hits_gateway() { format!("gateway {}", replica.0) } else { replica.name() }
     }
 
     /// How many nodes it takes for the fault to mean anything.
@@ -60,9 +63,19 @@ impl FaultKind {
         matches!(self, FaultKind::KillAll | FaultKind::PowerAll)
     }
 
+    /// Whether it hits a gateway, not a node.
+    pub fn hits_gateway(self) -> bool {
+        matches!(self, FaultKind::KillGateway | FaultKind::PauseGateway)
+    }
+
+    /// Whether it can be in force together with faults of other processes.
+    pub fn can_overlap(self) -> bool {
+        self.hits_gateway() || matches!(self, FaultKind::Kill | FaultKind::Pause | FaultKind::Partition)
+    }
+
     /// Whether it is over as soon as the node has started.
     pub fn is_brief(self) -> bool {
-        !matches!(self, FaultKind::Pause | FaultKind::Partition | FaultKind::SyncLies)
+        !matches!(self, FaultKind::Pause | FaultKind::PauseGateway | FaultKind::Partition | FaultKind::SyncLies)
     }
 
     /// Whether nodes need disks whose power can be cut.

@@ -41,6 +41,8 @@ pub struct Figures {
     pub unknown: u64,
     /// Records that clients were given.
     pub deliveries: u64,
+    /// Records in `deliver` frames, before the client library drops duplicates.
+    pub pushes: u64,
     /// In the history.
     pub events: u64,
     /// Broken promises.
@@ -123,6 +125,7 @@ impl Figures {
             refused: report.tally.refused,
             unknown: report.tally.unknown(),
             deliveries: delivers.count() as u64,
+            pushes: history.events.iter().filter(|event| matches!(event.op, Op::Push { .. })).count() as u64,
             events: history.events.len() as u64,
             findings: report.findings.total(),
             findings_by_point: report.findings.by_point().collect(),

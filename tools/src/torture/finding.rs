@@ -7,7 +7,7 @@ use super::history::Replica;
 /// Findings of one point that are kept with their words; more are counted.
 const KEPT_MAX: usize = 10;
 /// Points of the checker.
-pub const POINTS: [&str; 13] = [
+pub const POINTS: [&str; 14] = [
     "agreement",
     "uniqueness",
     "durability",
@@ -21,6 +21,7 @@ pub const POINTS: [&str; 13] = [
     "liveness",
     "replicas",
     "unread",
+    "frame-order",
 ];
 
 /// Who was told something.
@@ -83,6 +84,8 @@ pub enum Finding {
     ReplicasDiffer { conversation: ConversationId, user: UserId, seq: SeqId, one: Replica, other: Replica },
     #[error("{conversation}: node {} told user {user} of {messages} unread messages, and there are {counted}", replica.0)]
     Miscounted { conversation: ConversationId, user: UserId, replica: Replica, messages: u64, counted: u64 },
+    #[error("{conversation}: process {} pushed {before} and then {after} on one connection of user {user}", replica.0)]
+    PushedBackwards { conversation: ConversationId, user: UserId, replica: Replica, before: SeqId, after: SeqId },
 }
 
 /// What is wrong with a message that should not be there.
@@ -132,6 +135,7 @@ impl Finding {
             Finding::Silent { .. } | Finding::Unanswered { .. } => 10,
             Finding::ReplicasDiffer { .. } => 11,
             Finding::Miscounted { .. } => 12,
+            Finding::PushedBackwards { .. } => 13,
         }
     }
 }

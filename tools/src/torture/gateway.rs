@@ -1,6 +1,10 @@
-//! A gateway of its own that is tortured. It holds nothing, so all that can be done to it is to kill it and start it again.
+//! A gateway of its own that is tortured. It holds nothing, so all that can be done to it is to kill or pause it.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use anyhow::Context;
+use rustix::process::Signal;
 
 use super::network::Home;
 use crate::bench::child::ChildNode;
@@ -10,6 +14,8 @@ use crate::bench::nodes::GatewayChild;
 pub struct Gateway {
     of: GatewayChild,
     home: Home,
+    /// The binary of its next start; `None`: this one.
+    pub binary: Option<PathBuf>,
     /// It is started with these besides.
     arguments: Vec<String>,
     /// `None`: killed.
@@ -18,8 +24,8 @@ pub struct Gateway {
 
 impl Gateway {
     /// One that was not started yet.
-    pub fn new((of, home): (GatewayChild, Home), arguments: &[String]) -> Gateway {
-        Gateway { of, home, arguments: arguments.to_vec(), child: None }
+    pub fn new((of, home): (GatewayChild, Home), binary: Option<PathBuf>, arguments: &[String]) -> Gateway {
+        Gateway { of, home, binary, arguments: arguments.to_vec(), child: None }
     }
 
     /// Where it takes clients.
@@ -29,14 +35,35 @@ impl Gateway {
 
     /// Starts it; returns when it has found a node to follow.
     pub fn start(&mut self) -> anyhow::Result<()> {
-        let Gateway { of, home, arguments, .. } = &*self;
-        let started = home.inside(|| {
-            let mut child = of.spawn(arguments)?;
-            child.wait_until_ready()?;
-            Ok(child)
-        });
-        self.child = Some(started?);
+        self.spawn()?;
+        let Some(child) = &mut self.child else { return Ok(()) };
+        self.home.inside(|| child.wait_until_ready())
+    }
+
+    /// Starts it, and does not wait.
+    pub fn spawn(&mut self) -> anyhow::Result<()> {
+        let Gateway { of, home, binary, arguments, .. } = &*self;
+        self.child = Some(home.inside(|| of.spawn_binary(binary.as_deref(), arguments))?);
         Ok(())
+    }
+
+    /// Where its HTTP port is.
+    pub fn http(&self) -> (Home, SocketAddr) {
+        (self.home.clone(), self.of.http)
+    }
+
+    /// Returns when it has stopped.
+    pub fn pause(&self) -> anyhow::Result<()> {
+        Ok(self.process()?.pause()?)
+    }
+
+    /// Ends a pause.
+    pub fn resume(&self) -> anyhow::Result<()> {
+        Ok(self.process()?.signal(Signal::CONT)?)
+    }
+
+    fn process(&self) -> anyhow::Result<&ChildNode> {
+        self.child.as_ref().context("the gateway does not run")
     }
 
     /// kill -9.

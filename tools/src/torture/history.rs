@@ -66,6 +66,13 @@ pub enum Op {
     Refuse,
     /// Its client died before it heard of it, and nobody asks again.
     Gone,
+    /// A record arrived in a `deliver` frame.
+    Push {
+        /// The connection, unique in the run.
+        connection: u64,
+        /// The node or gateway at its other end.
+        replica: Replica,
+    },
     /// The client library handed a record on.
     Deliver(Told),
     /// A record in what a replica told a member after everything had been healed.
@@ -167,6 +174,8 @@ struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pipeline: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    connection: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     since_ns: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     above: Option<u64>,
@@ -189,6 +198,7 @@ impl Serialize for Written<'_> {
             Op::Ack => ("ack", None, None, None, None),
             Op::Refuse => ("refuse", None, None, None, None),
             Op::Gone => ("gone", None, None, None, None),
+            Op::Push { replica, .. } => ("push", Some(*replica), None, None, None),
             Op::Deliver(told) => ("deliver", None, None, None, told.as_deref()),
             Op::Final(replica, told) => ("final", Some(*replica), None, None, told.as_deref()),
             Op::Read { since_ns, replica } => ("read", Some(*replica), None, Some(*since_ns), None),
@@ -196,6 +206,10 @@ impl Serialize for Written<'_> {
         };
         let unread = match event.op {
             Op::Unread { above, messages, .. } => Some((above.0, messages)),
+            _ => None,
+        };
+        let connection = match event.op {
+            Op::Push { connection, .. } => Some(connection),
             _ => None,
         };
         let id = event.client_msg_id.0;
@@ -210,6 +224,7 @@ impl Serialize for Written<'_> {
             seq_id: (event.seq_id.0 != 0).then_some(event.seq_id.0),
             replica,
             pipeline,
+            connection,
             since_ns,
             above: unread.map(|(above, _)| above),
             messages: unread.map(|(_, messages)| messages),

@@ -1,9 +1,11 @@
 //! Carries out a plan of faults.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
+use futures::future::try_join_all;
 use parking_lot::Mutex;
 use tokio::time::{sleep, sleep_until};
 
@@ -13,6 +15,7 @@ use super::history::{Fault, Replica};
 use super::partition::Cut;
 use super::plan::{BREATH, Injection};
 use super::recorder::Recorder;
+use crate::bench::child::{LOOK_INTERVAL, START_TIMEOUT};
 
 /// Makes every fault at its time, or [`BREATH`] after the one before was healed, if that is later; returns when all are healed. What would not
 /// be over at the `end` is left out.
@@ -30,13 +33,44 @@ pub async fn inject(
             break;
         }
         sleep_until(begins).await;
-        make(injection, &cluster, &recorder).await?;
+        make(injection, Others::None, &cluster, &recorder).await?;
         soonest = tokio::time::Instant::now() + BREATH;
     }
     Ok(())
 }
 
-async fn make(injection: Injection, cluster: &Arc<Mutex<Cluster>>, recorder: &Recorder) -> anyhow::Result<()> {
+/// Makes every fault at its time, whatever else is in force; returns when all are healed. A fault waits only for the previous one of the same process.
+pub async fn inject_overlapping(
+    plan: Vec<Injection>,
+    cluster: Arc<Mutex<Cluster>>,
+    recorder: Arc<Recorder>,
+) -> anyhow::Result<()> {
+    let (began, cluster, recorder) = (tokio::time::Instant::now(), &cluster, &*recorder);
+    let mut by_process: BTreeMap<Replica, Vec<Injection>> = BTreeMap::new();
+    plan.into_iter().for_each(|injection| by_process.entry(injection.replica).or_default().push(injection));
+    let in_order = |injections: Vec<Injection>| async move {
+        for injection in injections {
+            sleep_until(began + injection.at).await;
+            make(injection, Others::Possible, cluster, recorder).await?;
+        }
+        anyhow::Ok(())
+    };
+    try_join_all(by_process.into_values().map(in_order)).await.map(drop)
+}
+
+/// Whether other faults are in force during a fault.
+#[derive(Clone, Copy)]
+enum Others {
+    None,
+    Possible,
+}
+
+async fn make(
+    injection: Injection,
+    others: Others,
+    cluster: &Arc<Mutex<Cluster>>,
+    recorder: &Recorder,
+) -> anyhow::Result<()> {
     let Injection { replica, kind, lasts, cuts, .. } = injection;
     if kind == FaultKind::SyncLies {
         // Nobody notices before the power is cut: there the fault begins.
@@ -58,12 +92,30 @@ async fn make(injection: Injection, cluster: &Arc<Mutex<Cluster>>, recorder: &Re
         _ => sleep(lasts).await,
     }
     let from_ns = recorder.ns_at(holds);
-    on(cluster, move |cluster| cluster.heal(replica, kind)).await?;
+    match (others, kind) {
+        (Others::Possible, FaultKind::Kill | FaultKind::KillGateway) => restart(replica, kind, cluster).await?,
+        _ => on(cluster, move |cluster| cluster.heal(replica, kind)).await?,
+    }
     recorder.disturb();
     let healed_ns = Some(recorder.now_ns());
     recorder.note_fault(Fault { kind, replica, from_ns, healed_ns, shards });
     say(kind, replica, Duration::from_nanos(from_ns), lasts);
     Ok(())
+}
+
+/// Starts a killed process and waits until it is ready. The cluster is not locked meanwhile: it may be ready only after another fault is healed.
+async fn restart(replica: Replica, kind: FaultKind, cluster: &Arc<Mutex<Cluster>>) -> anyhow::Result<()> {
+    let (home, http) = on(cluster, move |cluster| cluster.spawn(replica)).await?;
+    let deadline = Instant::now() + START_TIMEOUT;
+    loop {
+        let home = home.clone();
+        if tokio::task::spawn_blocking(move || home.is_ready(http)).await? {
+            return Ok(());
+        }
+        on(cluster, Cluster::all_run).await?;
+        ensure!(Instant::now() < deadline, "{} was not ready within {} s", kind.whom(replica), START_TIMEOUT.as_secs());
+        sleep(LOOK_INTERVAL).await;
+    }
 }
 
 /// Cuts one after the other; gives the moment from which the first one holds.

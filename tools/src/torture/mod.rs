@@ -11,6 +11,7 @@ mod disk;
 mod fault;
 mod figures;
 mod finding;
+mod frames;
 mod gateway;
 mod history;
 mod inject;
@@ -21,6 +22,7 @@ mod plan;
 mod read_back;
 mod recorder;
 mod run;
+mod schedule;
 mod stage;
 mod story;
 mod tally;
@@ -39,7 +41,7 @@ use crate::output::Globals;
 use fault::FaultKind;
 use figures::Figures;
 use history::History;
-use plan::Wishes;
+use plan::{Injection, Wishes};
 
 /// Arguments.
 #[derive(ClapArgs, Clone, Debug)]
@@ -47,6 +49,8 @@ use plan::Wishes;
     skein torture --nodes 1 --faults kill,pause --duration 60s\n  \
     skein torture --nodes 3 --faults kill,pause,partition --duration 60s\n  \
     skein torture --nodes 3 --gateways 2 --faults kill,kill-gateway --duration 60s\n  \
+    skein torture --nodes 3 --gateways 2 --faults kill,pause,pause-gateway --overlap --duration 60s\n  \
+    skein torture --nodes 3 --schedule '2 pause n1 8; 3 kill n2 6' --duration 15s\n  \
     skein torture --nodes 1 --duration 20s --seed 7 --history run.jsonl -o json\n\n\
     It starts nodes of its own in a temporary directory. A seed gives the plan of faults and each client's choices; what the machine\n\
     makes of their timing is its own. Exit code 0: nothing was found; 5: a promise was broken; others: it could not be tried.")]
@@ -60,6 +64,21 @@ pub struct Args {
     /// Faults to make, one in force or beginning in any 5 s; none: the load alone
     #[arg(long, value_name = "KINDS", value_delimiter = ',', default_value = "kill,pause")]
     faults: Vec<FaultName>,
+    /// Let faults of different processes overlap, so that a majority is lost at times
+    #[arg(long)]
+    overlap: bool,
+    /// Make exactly these faults: start (s), kill|pause|partition, process (n1, g1), duration (s), as in '1.0 kill n2 0.5; 1.2 pause g1 4'
+    #[arg(long, value_name = "FAULTS", conflicts_with_all = ["faults", "overlap", "pause_min", "pause_max"])]
+    schedule: Option<String>,
+    /// Start nodes and gateways from this skein binary [default: this one]
+    #[arg(long, value_name = "FILE")]
+    server_binary: Option<PathBuf>,
+    /// Clients never cut their connection or restart on purpose, so connections live through several faults
+    #[arg(long)]
+    keep_connections: bool,
+    /// Clients send one message at a time, not bursts, so the same rate takes more requests
+    #[arg(long)]
+    single_messages: bool,
     /// How long the load lasts
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = humantime::parse_duration)]
     duration: Duration,
@@ -101,6 +120,7 @@ enum FaultName {
     KillAll,
     KillGateway,
     Pause,
+    PauseGateway,
     Partition,
     Power,
     PowerAll,
@@ -116,6 +136,7 @@ impl FaultName {
             FaultName::KillAll => Some(FaultKind::KillAll),
             FaultName::KillGateway => Some(FaultKind::KillGateway),
             FaultName::Pause => Some(FaultKind::Pause),
+            FaultName::PauseGateway => Some(FaultKind::PauseGateway),
             FaultName::Partition => Some(FaultKind::Partition),
             FaultName::Power => Some(FaultKind::Power),
             FaultName::PowerAll => Some(FaultKind::PowerAll),
@@ -135,7 +156,23 @@ impl Args {
             kinds: self.faults.iter().filter_map(|name| name.kind()).collect(),
             lasts_min: self.pause_min,
             lasts_max: self.pause_max,
+            overlap: self.overlap,
         }
+    }
+
+    /// The schedule that was given, or the plan for a seed.
+    fn plan(&self, seed: u64) -> Result<Vec<Injection>, Failure> {
+        let wishes = self.wishes(seed);
+        if let Some(text) = &self.schedule {
+            return schedule::parse(text, &wishes).map_err(|why| Failure::Usage(format!("{why:#}")));
+        }
+        disk::check(&wishes.kinds).map_err(|why| Failure::Usage(why.to_owned()))?;
+        plan::plan(&wishes).map_err(|why| Failure::Usage(why.to_string()))
+    }
+
+    /// Whether a fault begins at its time even if others are in force.
+    fn overlaps(&self) -> bool {
+        self.overlap || self.schedule.is_some()
     }
 
     /// What every node and gateway is given besides.
@@ -157,9 +194,11 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
             nodes - 1
         )));
     }
-    let wishes = args.wishes(args.seed.unwrap_or_else(rand::random));
-    disk::check(&wishes.kinds).map_err(|why| Failure::Usage(why.to_owned()))?;
-    let (seed, plan) = (wishes.seed, plan::plan(&wishes).map_err(|why| Failure::Usage(why.to_string()))?);
+    if let Some(path) = args.server_binary.as_ref().filter(|path| !path.is_file()) {
+        return Err(Failure::Usage(format!("--server-binary {}: no such file", path.display())));
+    }
+    let seed = args.seed.unwrap_or_else(rand::random);
+    let plan = args.plan(seed)?;
     eprintln!("torture: seed {seed}, {} nodes, {} gateways, {} faults", args.nodes, args.gateways, plan.len());
     plan.iter().for_each(|injection| eprintln!("torture: {injection}"));
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;

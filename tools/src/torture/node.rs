@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use gateway::node::EXIT_DISK_FAILED;
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+use rustix::process::Signal;
 
 use super::disk::Disk;
 use super::fault::FaultKind;
@@ -28,10 +28,14 @@ const REFUSES_DAMAGE: [&str; 2] = ["--read-around-damage", "from the same copy"]
 pub struct Node {
     of: ClusterChild,
     home: Home,
+    /// The binary of its next start; `None`: this one.
+    pub binary: Option<PathBuf>,
     /// It is started with these besides.
     arguments: Vec<String>,
     /// `None`: killed.
     child: Option<ChildNode>,
+    /// Its process is stopped: a request to it would block.
+    is_paused: bool,
     /// Has its disk lie.
     liar: Option<Child>,
     /// What its process had counted when it was looked at last.
@@ -42,13 +46,28 @@ pub struct Node {
 
 impl Node {
     /// One that was not started yet.
-    pub fn new((of, home): (ClusterChild, Home), arguments: &[String]) -> Node {
-        Node { of, home, arguments: arguments.to_vec(), child: None, liar: None, seen: Page::default(), disk: None }
+    pub fn new((of, home): (ClusterChild, Home), binary: Option<PathBuf>, arguments: &[String]) -> Node {
+        Node {
+            of,
+            home,
+            binary,
+            arguments: arguments.to_vec(),
+            child: None,
+            is_paused: false,
+            liar: None,
+            seen: Page::default(),
+            disk: None,
+        }
     }
 
     /// Where it takes clients.
     pub fn listen(&self) -> SocketAddr {
         self.home.listen
+    }
+
+    /// Where its HTTP port is.
+    pub fn http(&self) -> (Home, SocketAddr) {
+        (self.home.clone(), self.of.http)
     }
 
     /// kill -9.
@@ -63,15 +82,17 @@ impl Node {
 
     /// Starts it, and does not wait.
     pub fn spawn(&mut self) -> anyhow::Result<()> {
-        let Node { of, home, arguments, .. } = &*self;
-        self.child = Some(home.inside(|| of.spawn(SETTINGS, arguments))?);
+        let Node { of, home, binary, arguments, .. } = &*self;
+        self.child = Some(home.inside(|| of.spawn_binary(binary.as_deref(), SETTINGS, arguments))?);
         self.seen = Page::default();
         Ok(())
     }
 
     /// Adds what it has counted since the last look; nothing if it does not answer.
     pub fn count(&mut self, counted: &mut Page) {
-        if let Ok(page) = self.home.inside(|| Page::ask(self.of.http)) {
+        if !self.is_paused
+            && let Ok(page) = self.home.inside(|| Page::ask(self.of.http))
+        {
             counted.add_growth(&self.seen, &page);
             self.seen = page;
         }
@@ -122,7 +143,7 @@ impl Node {
 
     /// Puts strace between the node and its disk; it ends with the node.
     fn strace(&self, inject: &str) -> anyhow::Result<Child> {
-        let pid = self.pid()?.as_raw_nonzero().to_string();
+        let pid = self.process()?.pid().to_string();
         let mut command = Command::new("strace");
         command.args(["-f", "-qq", "-e", "trace=fdatasync,fsync,sync_file_range", "-e", inject, "-p", &pid]);
         command.arg("-o").arg(self.traced()).spawn().context("cannot run strace")
@@ -180,20 +201,24 @@ impl Node {
         led.map(|shard| Ok(u16::try_from(shard)?)).collect()
     }
 
-    /// Returns when all its threads have stopped: on a busy machine they go on for milliseconds, and what they answer then is no recovery.
-    pub fn pause(&self) -> anyhow::Result<()> {
-        self.signal(Signal::STOP)?;
-        waitid(WaitId::Pid(self.pid()?), WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)?;
-        Ok(())
+    /// Returns when it has stopped: what it answers before that is no recovery.
+    pub fn pause(&mut self) -> anyhow::Result<()> {
+        self.is_paused = true;
+        Ok(self.process()?.pause()?)
+    }
+
+    /// Ends a pause.
+    pub fn resume(&mut self) -> anyhow::Result<()> {
+        self.is_paused = false;
+        self.signal(Signal::CONT)
     }
 
     /// Does not wait for what comes of it.
     pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
-        Ok(kill_process(self.pid()?, signal)?)
+        Ok(self.process()?.signal(signal)?)
     }
 
-    fn pid(&self) -> anyhow::Result<Pid> {
-        let child = self.child.as_ref().context("the node does not run")?;
-        i32::try_from(child.pid()).ok().and_then(Pid::from_raw).context("a process id")
+    fn process(&self) -> anyhow::Result<&ChildNode> {
+        self.child.as_ref().context("the node does not run")
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! What always holds: in any [`GAP_MAX`] a fault is in force or begins, in any [`GAP_MIN`] if all are brief; none begins before the one before it has
 //! been over for [`BREATH`]; and the load has [`CALM`] at both ends of a run: to stand before the first, and to show that the last was survived. No kind
-//! comes again before every other has had its turn.
+//! comes again before every other has had its turn. In a plan with overlap, the breath is only between faults of the same process.
 
 use std::time::Duration;
 
@@ -22,6 +22,8 @@ pub const LASTS_MAX: Duration = Duration::from_secs(30);
 pub const BREATH: Duration = Duration::from_secs(1);
 /// Shortest, unless all faults are brief: then it is the longest, so that there are many.
 const GAP_MIN: Duration = Duration::from_secs(2);
+/// Shortest time from one fault to the next when they overlap; the longest is [`GAP_MIN`].
+const OVERLAP_GAP_MIN: Duration = Duration::from_millis(200);
 /// Load without faults at the beginning and at the end.
 pub const CALM: Duration = Duration::from_secs(2);
 /// Longest time a killed node stays away.
@@ -48,6 +50,8 @@ pub struct Wishes {
     pub lasts_min: Duration,
     /// Longest; at most [`LASTS_MAX`].
     pub lasts_max: Duration,
+    /// Faults of different processes may be in force together.
+    pub overlap: bool,
 }
 
 /// One fault to make.
@@ -84,9 +88,12 @@ pub enum NoPlan {
         /// How many there are.
         nodes: u16,
     },
-    /// There is nothing to kill.
-    #[error("kill-gateway needs gateways of their own: --gateways")]
-    NeedsGateways,
+    /// There is no gateway to hit.
+    #[error("{} needs gateways of their own: --gateways", .0.name())]
+    NeedsGateways(FaultKind),
+    /// The fault is only made while no other is in force.
+    #[error("{} cannot overlap other faults: --overlap takes kill, pause, partition, kill-gateway and pause-gateway", .0.name())]
+    CannotOverlap(FaultKind),
     /// The two ends leave no time between them.
     #[error("no fault fits into {} s: at least {} s are needed", .duration.as_secs_f64(), .needed.as_secs())]
     TooShort {
@@ -111,8 +118,11 @@ pub fn plan(wishes: &Wishes) -> Result<Vec<Injection>, NoPlan> {
     if let Some(&kind) = wishes.kinds.iter().find(|kind| kind.nodes_min() > nodes) {
         return Err(NoPlan::NeedsNodes { kind, nodes });
     }
-    if wishes.kinds.contains(&FaultKind::KillGateway) && wishes.gateways == 0 {
-        return Err(NoPlan::NeedsGateways);
+    if let Some(&kind) = wishes.kinds.iter().find(|kind| kind.hits_gateway() && wishes.gateways == 0) {
+        return Err(NoPlan::NeedsGateways(kind));
+    }
+    if let Some(&kind) = wishes.kinds.iter().find(|kind| wishes.overlap && !kind.can_overlap()) {
+        return Err(NoPlan::CannotOverlap(kind));
     }
     if min > max || max > LASTS_MAX {
         return Err(NoPlan::BadLength { min, max });
@@ -135,6 +145,10 @@ pub fn plan(wishes: &Wishes) -> Result<Vec<Injection>, NoPlan> {
             kinds.shuffle(&mut chance);
         }
         let mut injection = next(&mut chance, wishes, at, kinds[turn]);
+        if wishes.overlap {
+            at = at.max(free_at(&injections, injection.replica));
+            injection.at = at;
+        }
         if at + injection.lasts + CALM > duration {
             return Ok(injections);
         }
@@ -143,19 +157,30 @@ pub fn plan(wishes: &Wishes) -> Result<Vec<Injection>, NoPlan> {
             partitions += 1;
         }
         let soonest = (injection.lasts + BREATH).max(gap_min);
-        at += between(&mut chance, soonest, soonest.max(gap_max));
+        at += match wishes.overlap {
+            true => between(&mut chance, OVERLAP_GAP_MIN, GAP_MIN),
+            false => between(&mut chance, soonest, soonest.max(gap_max)),
+        };
         injections.push(injection);
     }
+}
+
+/// When a process has had its breath after the last of these faults that hits it.
+fn free_at(injections: &[Injection], replica: Replica) -> Duration {
+    let last = injections.iter().rfind(|injection| injection.replica == replica);
+    last.map_or(Duration::ZERO, |last| last.at + last.lasts + BREATH)
 }
 
 fn next(chance: &mut SmallRng, wishes: &Wishes, at: Duration, kind: FaultKind) -> Injection {
     let replica = match kind {
         _ if kind.hits_all() => Replica::ALL,
-        FaultKind::KillGateway => Replica(wishes.nodes + chance.random_range(1..=wishes.gateways)),
+        _ if kind.hits_gateway() => Replica(wishes.nodes + chance.random_range(1..=wishes.gateways)),
         _ => Replica(chance.random_range(1..=wishes.nodes)),
     };
     let lasts = match kind {
-        FaultKind::Pause | FaultKind::Partition => between(chance, wishes.lasts_min, wishes.lasts_max),
+        FaultKind::Pause | FaultKind::PauseGateway | FaultKind::Partition => {
+            between(chance, wishes.lasts_min, wishes.lasts_max)
+        }
         FaultKind::SyncLies => between(chance, LIES_MIN, LIES_MAX),
         _ => between(chance, Duration::ZERO, DOWN_MAX),
     };
@@ -177,7 +202,7 @@ mod tests {
     fn wishes(seed: u64, seconds: u64, nodes: u16, kinds: &[FaultKind]) -> Wishes {
         let [lasts_min, lasts_max] = [500, 5000].map(Duration::from_millis);
         let (duration, kinds) = (Duration::from_secs(seconds), kinds.to_vec());
-        Wishes { seed, duration, nodes, gateways: 2, kinds, lasts_min, lasts_max }
+        Wishes { seed, duration, nodes, gateways: 2, kinds, lasts_min, lasts_max, overlap: false }
     }
 
     proptest! {
@@ -214,6 +239,21 @@ mod tests {
             assert!(plan.len() > 15, "{}", plan.len());
             assert!(plan.chunks_exact(3).all(|turns| kinds.iter().all(|kind| turns.iter().any(|i| i.kind == *kind))));
         }
+    }
+
+    #[test]
+    fn with_overlap_faults_of_different_processes_are_in_force_together() {
+        let kinds = [FaultKind::Kill, FaultKind::Pause, FaultKind::Partition, FaultKind::PauseGateway];
+        for seed in 0..20 {
+            let plan = plan(&Wishes { overlap: true, ..wishes(seed, 60, 3, &kinds) }).unwrap();
+            assert!(plan.windows(2).any(|pair| pair[1].at < pair[0].at + pair[0].lasts));
+            for (at, injection) in plan.iter().enumerate() {
+                assert!(free_at(&plan[..at], injection.replica) <= injection.at);
+                assert!(injection.at + injection.lasts + CALM <= Duration::from_secs(60));
+            }
+        }
+        let all = Wishes { overlap: true, ..wishes(1, 60, 3, &[FaultKind::KillAll]) };
+        assert_eq!(plan(&all), Err(NoPlan::CannotOverlap(FaultKind::KillAll)));
     }
 
     #[test]

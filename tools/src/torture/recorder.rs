@@ -15,6 +15,7 @@ pub struct Recorder {
     history: Mutex<History>,
     is_full: AtomicBool,
     disturbances: AtomicU64,
+    connections: AtomicU64,
     faults: watch::Sender<()>,
 }
 
@@ -26,6 +27,7 @@ impl Recorder {
             history: Mutex::new(History { shards, ..History::default() }),
             is_full: AtomicBool::new(false),
             disturbances: AtomicU64::new(0),
+            connections: AtomicU64::new(0),
             faults: watch::Sender::new(()),
         }
     }
@@ -51,6 +53,11 @@ impl Recorder {
         history.events.push(Event { t_ns, user, conversation, client_msg_id: id, seq_id, op });
     }
 
+    /// A number for a new connection, from 1.
+    pub fn next_connection(&self) -> u64 {
+        self.connections.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
     /// A fault holds from now on: witnesses are called.
     pub fn fault_holds(&self) {
         self.faults.send_replace(());
@@ -66,9 +73,10 @@ impl Recorder {
         self.history.lock().shard_of(conversation)
     }
 
-    /// Notes a fault.
+    /// Notes a fault. Faults are kept in the order in which they began.
     pub fn note_fault(&self, fault: Fault) {
-        self.history.lock().faults.push(fault);
+        let faults = &mut self.history.lock().faults;
+        faults.insert(faults.partition_point(|other| other.from_ns <= fault.from_ns), fault);
     }
 
     /// The load ends now.

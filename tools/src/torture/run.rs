@@ -15,11 +15,11 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::Args;
-use super::act::MESSAGES_A_CHOICE;
+use super::act::{MESSAGES_A_CHOICE, SINGLE_MESSAGES_A_CHOICE};
 use super::cluster::{Cluster, Wanted};
 use super::device::{Device, Phase};
 use super::finding::Finding;
-use super::inject::inject;
+use super::inject::{inject, inject_overlapping};
 use super::plan::{CALM, Injection};
 use super::read_back::read_back;
 use super::recorder::Recorder;
@@ -69,6 +69,8 @@ async fn torture(
     let wanted = Wanted {
         nodes: args.nodes,
         gateways: args.gateways,
+        // A bare file name would be looked up in PATH.
+        binary: args.server_binary.as_ref().map(std::path::absolute).transpose()?,
         arguments: args.server_arguments(),
         with_disks: plan.iter().any(|injection| injection.kind.cuts_power()),
         network: args.network,
@@ -94,7 +96,10 @@ async fn record(
     let entries = cluster.lock().entries();
     let mut devices = begin(args, seed, (&stage, &entries), recorder, &phases, &settled);
     let end = args.duration.saturating_sub(CALM);
-    let mut faults = tokio::spawn(inject(plan, end, cluster.clone(), recorder.clone()));
+    let mut faults = match args.overlaps() {
+        true => tokio::spawn(inject_overlapping(plan, cluster.clone(), recorder.clone())),
+        false => tokio::spawn(inject(plan, end, cluster.clone(), recorder.clone())),
+    };
     load(args.duration, &mut devices, recorder).await?;
     let made = timeout(SETTLE_MAX, &mut faults).await.context("a fault was not healed")?;
     recorder.end_load();
@@ -142,18 +147,22 @@ fn begin(
     settled: &mpsc::Sender<logstore::id::UserId>,
 ) -> JoinSet<anyhow::Result<()>> {
     let mut devices = JoinSet::new();
+    let messages_a_choice = if args.single_messages { SINGLE_MESSAGES_A_CHOICE } else { MESSAGES_A_CHOICE };
     for (number, person) in stage.people.iter().enumerate() {
         let device = Device {
             user: person.user,
             token: person.token.clone(),
             listen: entries.to_vec(),
+            first_entry: Some(number % entries.len()),
+            keeps_connection: args.keep_connections,
+            sends_singly: args.single_messages,
             places: stage.places_of(person.user),
             witness: (number < WITNESSES).then(|| Witness {
                 at: number % stage.listen.len(),
                 of_shards: stage.of_shards.values().copied().collect(),
                 faults: recorder.faults(),
             }),
-            pace: Duration::from_secs_f64(f64::from(args.users) * MESSAGES_A_CHOICE / f64::from(args.rate)),
+            pace: Duration::from_secs_f64(f64::from(args.users) * messages_a_choice / f64::from(args.rate)),
             chance: SmallRng::seed_from_u64(seed.wrapping_add(number as u64 + 1)),
             recorder: recorder.clone(),
             phase: phases.clone(),

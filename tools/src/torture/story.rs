@@ -55,6 +55,19 @@ pub struct Read {
     pub head: SeqId,
 }
 
+/// A record in a `deliver` frame.
+#[derive(Clone, Copy, Debug)]
+pub struct Pushed {
+    /// Whose client received it.
+    pub user: UserId,
+    /// The node or gateway that sent it.
+    pub replica: Replica,
+    /// The connection, unique in the run.
+    pub connection: u64,
+    /// The record.
+    pub seq: SeqId,
+}
+
 /// What a replica told of messages that somebody has not read.
 #[derive(Clone, Copy, Debug)]
 pub struct Unread {
@@ -96,6 +109,8 @@ pub struct Story<'a> {
     pub acks: Vec<Seen<'a>>,
     /// What each user's client was given, in that order.
     pub feeds: BTreeMap<UserId, Vec<Seen<'a>>>,
+    /// The records of all `deliver` frames, in order of arrival.
+    pub pushes: Vec<Pushed>,
     /// What each reader read back in the end, in that order.
     pub finals: BTreeMap<(UserId, Replica), Vec<Seen<'a>>>,
     /// In the order of their answers.
@@ -142,6 +157,7 @@ impl<'a> Story<'a> {
             by_id: HashMap::new(),
             acks: Vec::new(),
             feeds: BTreeMap::new(),
+            pushes: Vec::new(),
             finals: BTreeMap::new(),
             reads: Vec::new(),
             unread: Vec::new(),
@@ -162,6 +178,9 @@ impl<'a> Story<'a> {
             Op::Deliver(change) => {
                 let seen = self.see(event, change.as_deref());
                 self.feeds.entry(event.user).or_default().push(seen);
+            }
+            &Op::Push { connection, replica } => {
+                self.pushes.push(Pushed { user: event.user, replica, connection, seq: event.seq_id });
             }
             Op::Final(replica, change) => {
                 let seen = self.see(event, change.as_deref());

@@ -60,7 +60,7 @@ impl<'a> Liveness<'a> {
             for (&shard, &(_, first)) in tried {
                 let took_ns = first.unwrap_or(self.end_ns).saturating_sub(fault.from_ns);
                 recoveries.push(Recovery { fault: at, shard, took_ns, came: first.is_some() });
-                let limit_ns = fault.healed_ns.unwrap_or(fault.from_ns) + AFTER_HEAL_MAX_NS;
+                let limit_ns = self.all_healed_ns(at) + AFTER_HEAL_MAX_NS;
                 if first.unwrap_or(self.end_ns.max(fault.from_ns)) > limit_ns
                     || (first.is_none() && fault.healed_ns.is_none())
                 {
@@ -70,5 +70,12 @@ impl<'a> Liveness<'a> {
             }
         }
         recoveries
+    }
+
+    /// When a fault was over, together with the later ones that overlap it or each other: until then a majority may be missing.
+    fn all_healed_ns(&self, at: usize) -> u64 {
+        let end = |fault: &Fault| fault.healed_ns.unwrap_or(fault.from_ns);
+        let extend = |healed: u64, other: &Fault| if other.from_ns < healed { healed.max(end(other)) } else { healed };
+        self.faults.iter().fold(end(&self.faults[at]), extend)
     }
 }

@@ -7,6 +7,7 @@
 mod agreement;
 mod authorization;
 mod durability;
+mod frame_order;
 mod fresh_reads;
 mod liveness;
 mod monotonic;
@@ -40,7 +41,7 @@ pub struct Report {
 /// A point that a conversation's story alone decides.
 type Point = fn(&Story<'_>, &mut Findings);
 
-const POINTS: [Point; 12] = [
+const POINTS: [Point; 13] = [
     agreement::check,
     uniqueness::check,
     durability::check,
@@ -53,6 +54,7 @@ const POINTS: [Point; 12] = [
     authorization::check,
     replicas::check,
     unread::check,
+    frame_order::check,
 ];
 
 /// Checks all of a history.

@@ -5,10 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::namespace::Namespace;
+use crate::bench::child::get;
 use crate::bench::nodes::{ClusterChild, GatewayChild, place_gateways, prepare_alone};
 use crate::bench::ports::Ports;
 
 /// Of one process.
+#[derive(Clone)]
 pub struct Home {
     /// `None`: it has this process's network.
     pub(super) namespace: Option<Arc<Namespace>>,
@@ -28,6 +30,11 @@ impl Home {
     /// With this process.
     pub fn here(listen: SocketAddr) -> Home {
         Home { namespace: None, listen }
+    }
+
+    /// Whether the process with this HTTP address answers that it is ready.
+    pub fn is_ready(&self, http: SocketAddr) -> bool {
+        self.inside(|| get(http, "/readyz")).is_ok_and(|answer| answer.status == 200)
     }
 
     /// Does something where the process's network is. Processes that it starts live there.

@@ -215,3 +215,29 @@ fn recovery_is_from_the_fault_to_the_first_ack_of_what_was_sent_after_it() {
     unacked(&mut short);
     assert_eq!(check(&short).findings.total(), 0);
 }
+
+#[test]
+fn a_record_is_pushed_again_only_on_another_connection() {
+    let pushed = |records: &[(u64, u64)]| {
+        let line = |&(connection, seq)| (40, BEN, 0, seq, Op::Push { connection, replica: Replica(1) });
+        let report = check(&history(good().into_iter().chain(records.iter().map(line)).collect()));
+        report.findings.by_point().collect::<Vec<_>>()
+    };
+    assert_eq!(pushed(&[(1, 1), (1, 3), (2, 2), (1, 4), (2, 3)]), []);
+    assert_eq!(pushed(&[(1, 3), (1, 4), (1, 2), (1, 3), (1, 4)]), [("frame-order", 1)]);
+    assert_eq!(pushed(&[(1, 3), (1, 3)]), [("frame-order", 1)]);
+}
+
+#[test]
+fn a_shard_has_to_recover_only_after_the_faults_that_overlap_are_healed() {
+    let with_second_from = |from_ns| {
+        let first =
+            Fault { kind: FaultKind::Kill, replica: Replica(1), from_ns: 13, healed_ns: Some(SECOND), shards: vec![0] };
+        let second =
+            Fault { replica: Replica(2), from_ns, healed_ns: Some(15 * SECOND), shards: Vec::new(), ..first.clone() };
+        let mut history = History { faults: vec![first, second], end_ns: 20 * SECOND, ..history(good()) };
+        history.events.retain(|event| !(event.op == Op::Ack && event.t_ns == 15));
+        check(&history).findings.total()
+    };
+    assert_eq!([SECOND / 2, 2 * SECOND].map(with_second_from), [0, 1]);
+}

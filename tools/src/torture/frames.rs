@@ -1,0 +1,38 @@
+//! Records the `deliver` frames of a client as they arrive, before the client library drops duplicates.
+
+use std::sync::Arc;
+
+use gateway::client::{Push, PushObserver};
+use logstore::id::UserId;
+
+use super::history::{Op, Replica};
+use super::recorder::Recorder;
+
+/// Adds a `push` event to the history for every record in a `deliver` frame.
+pub struct FrameRecorder {
+    user: UserId,
+    replica: Replica,
+    connection: u64,
+    recorder: Arc<Recorder>,
+}
+
+impl FrameRecorder {
+    /// For one session of a user, which connects to `replica`.
+    pub fn new(user: UserId, replica: Replica, recorder: Arc<Recorder>) -> FrameRecorder {
+        FrameRecorder { user, replica, connection: 0, recorder }
+    }
+}
+
+impl PushObserver for FrameRecorder {
+    fn connected(&mut self) {
+        self.connection = self.recorder.next_connection();
+    }
+
+    fn pushed(&mut self, push: &Push) {
+        let Push::Deliver { records, .. } = push else { return };
+        for record in records {
+            let op = Op::Push { connection: self.connection, replica: self.replica };
+            self.recorder.note(self.user, record.conversation, record.client_msg_id, record.seq_id, op);
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! A plan of faults that the user writes out: `1.0 kill n2 0.5; 2.6 pause g1 4.6`.
+//!
+//! Each entry is the start in seconds, the fault, the process (`n1` is the first node, `g1` the first gateway) and the duration in seconds.
+//! Faults of different processes may overlap; those of one process may not.
+
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+
+use super::fault::FaultKind;
+use super::history::Replica;
+use super::partition::Cut;
+use super::plan::{CALM, Injection, LASTS_MAX, NoPlan, Wishes};
+
+/// The plan, in order of time. Of `wishes` it uses the numbers of processes and the duration.
+pub fn parse(text: &str, wishes: &Wishes) -> anyhow::Result<Vec<Injection>> {
+    let entries = text.split([';', '\n']).map(str::trim).filter(|entry| !entry.is_empty());
+    let parsed = entries.map(|text| entry(text, wishes).with_context(|| format!("--schedule {text:?}")));
+    let mut plan = parsed.collect::<anyhow::Result<Vec<_>>>()?;
+    ensure!(!plan.is_empty(), "--schedule has no fault");
+    plan.sort_by_key(|injection| injection.at);
+    for (at, later) in plan.iter().enumerate() {
+        let collides = |earlier: &Injection| earlier.replica == later.replica && later.at < earlier.at + earlier.lasts;
+        let (whom, seconds) = (later.kind.whom(later.replica), later.at.as_secs_f64());
+        ensure!(!plan[..at].iter().any(collides), "--schedule: {whom} has two faults at once at {seconds} s");
+    }
+    Ok(plan)
+}
+
+fn entry(text: &str, wishes: &Wishes) -> anyhow::Result<Injection> {
+    let [at, fault, process, lasts] = text.split_whitespace().collect::<Vec<_>>()[..] else {
+        bail!("expected start, fault, process and duration, as in \"1.0 kill n2 0.5\"");
+    };
+    let (at, lasts, replica) = (seconds(at)?, seconds(lasts)?, replica(process, wishes)?);
+    let kind = match (fault, replica.0 > wishes.nodes) {
+        ("kill", false) => FaultKind::Kill,
+        ("kill", true) => FaultKind::KillGateway,
+        ("pause", false) => FaultKind::Pause,
+        ("pause", true) => FaultKind::PauseGateway,
+        ("partition", false) => FaultKind::Partition,
+        _ => bail!("the fault is kill, pause, or for a node partition"),
+    };
+    ensure!(wishes.nodes >= kind.nodes_min(), NoPlan::NeedsNodes { kind, nodes: wishes.nodes });
+    ensure!(lasts <= LASTS_MAX, "a fault lasts at most {} s", LASTS_MAX.as_secs());
+    let needed = at.saturating_add(lasts + CALM);
+    ensure!(needed <= wishes.duration, "it needs a --duration of at least {} s", needed.as_secs_f64().ceil());
+    let cuts = if kind == FaultKind::Partition { vec![(Cut::Both, lasts)] } else { Vec::new() };
+    Ok(Injection { at, replica, kind, lasts, cuts })
+}
+
+fn seconds(text: &str) -> anyhow::Result<Duration> {
+    let time = text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    time.with_context(|| format!("{text:?} is not a number of seconds"))
+}
+
+fn replica(process: &str, wishes: &Wishes) -> anyhow::Result<Replica> {
+    let &Wishes { nodes, gateways, .. } = wishes;
+    let number = |prefix: char, count: u16| {
+        process.strip_prefix(prefix)?.parse::<u16>().ok().filter(|n| (1..=count).contains(n))
+    };
+    let found = number('n', nodes).or_else(|| Some(nodes + number('g', gateways)?));
+    found.map(Replica).with_context(|| format!("there is no {process:?} among {nodes} nodes and {gateways} gateways"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parsed(text: &str) -> anyhow::Result<Vec<Injection>> {
+        let (duration, zero) = (Duration::from_secs(20), Duration::ZERO);
+        let kinds = Vec::new();
+        parse(
+            text,
+            &Wishes {
+                seed: 0,
+                duration,
+                nodes: 3,
+                gateways: 2,
+                kinds,
+                lasts_min: zero,
+                lasts_max: zero,
+                overlap: false,
+            },
+        )
+    }
+
+    #[test]
+    fn a_schedule_is_sorted_and_gateways_are_numbered_on_from_the_nodes() {
+        let plan = parsed("2.5 pause g1 4.5; 1.0 kill n2 0.5;\n3 partition n3 1; 3.25 kill g2 0;").unwrap();
+        let plan: Vec<_> =
+            plan.iter().map(|i| (i.at.as_millis(), i.kind.name(), i.replica.0, i.lasts.as_millis())).collect();
+        assert_eq!(
+            plan,
+            [
+                (1000, "kill", 2, 500),
+                (2500, "pause-gateway", 4, 4500),
+                (3000, "partition", 3, 1000),
+                (3250, "kill-gateway", 5, 0)
+            ]
+        );
+    }
+
+    #[test]
+    fn a_wrong_schedule_is_refused_with_the_reason() {
+        for (text, reason) in [
+            (" ; ", "has no fault"),
+            ("1 kill n2", "expected start, fault, process and duration"),
+            ("-1 kill n2 1", "not a number of seconds"),
+            ("1 kill n2 NaN", "not a number of seconds"),
+            ("1 kill n4 1", "there is no \"n4\""),
+            ("1 kill g0 1", "there is no \"g0\""),
+            ("1 partition g1 1", "the fault is kill, pause"),
+            ("1 pause n1 31", "at most 30 s"),
+            ("18 pause n1 0.5", "--duration of at least 21 s"),
+            ("1 pause n1 3; 2 kill n1 1", "node 1 has two faults at once at 2 s"),
+        ] {
+            let error = format!("{:#}", parsed(text).unwrap_err());
+            assert!(error.contains(reason), "{text}: {error}");
+        }
+    }
+}
