@@ -135,6 +135,9 @@ codes! {
     Timeout = 405, "timeout";
     /// The log here is damaged: the node serves what is sound of it, and takes nothing new.
     ReadOnly = 406, "read_only";
+    /// The shard has no leader, or a majority of its nodes cannot be reached. The outcome is unknown: retry under the same id after
+    /// `retry_after_ms`.
+    Unavailable = 407, "unavailable";
     /// Something of ours failed.
     Internal = 500, "internal";
     /// What is asked for lies in a part of the log that is damaged; the rest is served.

@@ -73,6 +73,9 @@ fn remedy_without_tls(why: &TlsProblem) -> &'static str {
 fn remedy_of(refusal: &gateway::client::Refusal) -> &'static str {
     match refusal.code() {
         Some(fanout::Code::Unauthenticated | fanout::Code::SessionOver) => "sign in with `skein login NAME`",
+        Some(fanout::Code::Unavailable) => {
+            "try again in a few seconds; `skein cluster status` shows which nodes are down"
+        }
         Some(fanout::Code::NoSpace) => "free space on the server's disk; it recovers by itself",
         Some(fanout::Code::NameTaken) => "choose another name, or sign in with `skein login NAME`",
         _ => "",

@@ -9,6 +9,9 @@ use crate::{Code, Fault};
 /// When a shard whose window moved under a message is asked again.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
+const UNAVAILABLE: &str =
+    "the conversation or account is unavailable: it has no leader, or a majority of its nodes cannot be reached";
+
 impl From<Refusal> for Fault {
     fn from(refusal: Refusal) -> Fault {
         let (code, message) = match refusal {
@@ -54,7 +57,7 @@ impl From<Capacity> for Fault {
             Capacity::QueueFull => (Code::Busy, "too much is waiting"),
             Capacity::NoSpace => (Code::NoSpace, "the disk has no room that is certain"),
             Capacity::PredecessorFailed => (Code::PredecessorFailed, "an earlier message was not taken"),
-            Capacity::NotLeading => (Code::Draining, "the node is stopping or leads no more"),
+            Capacity::NotLeading => (Code::Unavailable, UNAVAILABLE),
             Capacity::ReadOnly => (Code::ReadOnly, "a part of the log here is damaged: this node only reads"),
             Capacity::Damaged => (Code::Damaged, "a part of the log that this needs is damaged"),
         };
@@ -109,10 +112,11 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_is_busy_and_a_stopping_node_drains() {
+    fn a_full_queue_is_busy_and_a_shard_without_a_leader_is_unavailable() {
         let busy = Fault::from(Capacity::QueueFull);
         assert_eq!((busy.code, busy.retry_after), (Code::Busy, Capacity::QueueFull.retry_after()));
-        assert_eq!(Fault::from(Capacity::NotLeading).code, Code::Draining);
+        let unavailable = Fault::from(Capacity::NotLeading);
+        assert!(unavailable.code == Code::Unavailable && unavailable.is_of_the_moment(), "{unavailable}");
     }
 
     #[test]

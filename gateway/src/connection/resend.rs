@@ -389,7 +389,7 @@ fn is_of_the_moment_fault(fault: &Fault) -> bool {
 /// Whether sending again is ours: nobody knows what became of it, or of the one before it. Where there is no room it is the client's,
 /// who can wait for longer and send less.
 fn is_left_open(fault: &Fault) -> bool {
-    matches!(fault.code, Code::Draining | Code::Timeout | Code::PredecessorFailed)
+    matches!(fault.code, Code::Draining | Code::Unavailable | Code::Timeout | Code::PredecessorFailed)
 }
 
 #[cfg(test)]

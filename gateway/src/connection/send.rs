@@ -194,7 +194,7 @@ fn answer(shared: &mut Shared, header: Header, outcomes: &[SendOutcome], number:
 
 /// Whether a message may be in the log though its answer does not say so.
 fn leaves_open(outcome: &SendOutcome) -> bool {
-    let codes = [Code::Draining, Code::Timeout, Code::Internal];
+    let codes = [Code::Draining, Code::Unavailable, Code::Timeout, Code::Internal];
     outcome.as_ref().is_err_and(|fault| codes.contains(&fault.code))
 }
 

@@ -39,7 +39,7 @@ impl From<Unanswered> for Fault {
         let after = Duration::from_millis(100);
         match unanswered {
             Unanswered::Full => Fault::later(Code::Busy, "too much waits for the core", after),
-            Unanswered::Unsent => Fault::later(Code::Draining, "no core takes it now: try again", after),
+            Unanswered::Unsent => Fault::later(Code::Unavailable, "this gateway reaches no node: try again", after),
             Unanswered::Lost => {
                 Fault::later(Code::Timeout, "the core is gone, the outcome unknown: retry under the same id", after)
             }

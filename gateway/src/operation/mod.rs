@@ -68,7 +68,15 @@ pub(crate) fn answer_now(core: &LocalCore, caller: Caller, operation: Operation,
 pub(crate) async fn answer(core: &LocalCore, caller: Caller, operation: Operation, body: Bytes) -> Answer {
     read_only::check(core, operation)?;
     let answer = read_only::answered(core, answer_any(core, caller, operation, body).await);
-    answer.map_err(|fault| operation.told(fault))
+    answer.map_err(|fault| operation.told(draining_if_stopping(core, fault)))
+}
+
+/// A node that stops refuses as if its shards had no leader. Another node can answer, so gateways and clients are told to go there.
+fn draining_if_stopping(core: &LocalCore, fault: Fault) -> Fault {
+    if fault.code == Code::Unavailable && core.sequencer().shards().iter().any(|shard| shard.is_stopping()) {
+        return Fault::later(Code::Draining, "this node is stopping: reconnect", fault.retry_after);
+    }
+    fault
 }
 
 async fn answer_any(core: &LocalCore, caller: Caller, operation: Operation, body: Bytes) -> Answer {

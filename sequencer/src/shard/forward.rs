@@ -32,7 +32,9 @@ use crate::runtime::{self, Instant};
 use crate::shard::answer::Reply;
 use crate::shard::core::ShardCore;
 use crate::shard::elsewhere::{Asked, Elsewhere};
+use crate::shard::leads::OUT_OF_TOUCH;
 use crate::shard::proposer::Proposer;
+use crate::shard::unanswered::Unanswered;
 use crate::shard::{Capacity, PipelineSlot, Proposal, ProposalResult};
 use crate::{Command, Level, Malformed, Outcome, Refusal, encoded_len};
 
@@ -44,6 +46,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(20);
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// Whether who is to answer still leads is looked at so often.
 const LOOK: Duration = Duration::from_millis(50);
+/// How long a pipelined proposal waits at a leader that is out of touch with its majority: a new leader has had its first answers by then.
+const UNANSWERED_LIMIT: Duration = Duration::from_millis(500);
 /// Reads that wait for one answer: more than a node has connections on one shard.
 const READS_MAX: usize = 1 << 17;
 /// What is under way when the door closes may take so long.
@@ -72,6 +76,7 @@ pub(crate) struct Forward {
     /// Connections that other nodes may know.
     known_elsewhere: Mutex<HashSet<ConnectionId>>,
     reads: Mutex<Reads>,
+    unanswered: Unanswered,
 }
 
 /// Those who wait until this replica may be read.
@@ -228,13 +233,14 @@ impl Forward {
             wake: Notify::new(),
             known_elsewhere: Mutex::default(),
             reads: Mutex::default(),
+            unanswered: Unanswered::default(),
         })
     }
 
     /// Sends a proposal on its way, or refuses it at once.
     pub(crate) fn propose(&self, proposal: Proposal) {
         if !proposal.pipeline.is_empty() && self.leader.group.leading_term().is_some() {
-            return self.leader.proposer.propose(proposal);
+            return self.leader.proposer.propose(self.unanswered.watch(proposal, Instant::now_here()));
         }
         let Proposal { commands, pipeline, reply } = proposal;
         let (count, bytes) = (commands.len(), commands.iter().map(encoded_len).sum());
@@ -279,7 +285,8 @@ impl Forward {
         if asks {
             runtime::spawn(self.clone().ask_for_reads());
         }
-        answered.await.unwrap_or(false)
+        // The question that is under way and the next one would take twice as long, longer than a client waits.
+        runtime::within(PATIENCE, answered).await == Some(Ok(true))
     }
 
     async fn ask_for_reads(self: Arc<Self>) {
@@ -330,6 +337,25 @@ impl Forward {
 
     /// Carries what has queued until closed.
     pub(crate) async fn run(self: Arc<Self>) {
+        tokio::select! {
+            biased;
+            () = self.carry_all() => {}
+            () = self.refuse_without_majority() => {}
+        }
+    }
+
+    /// Refuses what waits at this node's proposer while no majority answers. Never returns.
+    async fn refuse_without_majority(&self) {
+        loop {
+            runtime::sleep(UNANSWERED_LIMIT).await;
+            let now = Instant::now_here();
+            if now - self.leader.group.in_touch() >= OUT_OF_TOUCH {
+                self.unanswered.refuse_overdue(|since| now - since >= UNANSWERED_LIMIT);
+            }
+        }
+    }
+
+    async fn carry_all(self: &Arc<Self>) {
         let mut under_way = FuturesUnordered::new();
         loop {
             let (waiting, closed) = self.queue.lock().take();

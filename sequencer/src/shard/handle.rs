@@ -260,9 +260,19 @@ impl Shard {
         self.clock.trouble().into_iter().chain(behind).collect()
     }
 
+    /// Whether it takes no more proposals because its node stops.
+    pub fn is_stopping(&self) -> bool {
+        self.proposer.is_closed()
+    }
+
     /// Whether nothing will be applied here any more.
     pub fn is_stopped(&self) -> bool {
         self.core.is_stopped()
+    }
+
+    /// Whether it has replicas on other nodes, so that what is read here may be stale.
+    pub fn is_replicated(&self) -> bool {
+        self.forward.is_some()
     }
 
     /// Whether it leads here.

@@ -14,7 +14,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// Whoever leads commits in far less.
 const LIMIT: Duration = Duration::from_secs(2);
 /// A replica that has been out of touch for so long is cut off; most elections are over by then.
-const OUT_OF_TOUCH: Duration = Duration::from_secs(2);
+pub(super) const OUT_OF_TOUCH: Duration = Duration::from_secs(2);
 
 impl Shard {
     /// Who leads it, as far as this node knows.

@@ -43,6 +43,7 @@ mod startup;
 mod survey;
 mod tail;
 mod tally;
+mod unanswered;
 
 use std::time::Duration;
 

@@ -46,6 +46,7 @@ pub const ANY_REFUSES: &[Code] = &[
     Code::Draining,
     Code::Timeout,
     Code::ReadOnly,
+    Code::Unavailable,
     Code::Internal,
     Code::Damaged,
 ];

@@ -168,6 +168,11 @@ impl Proposer {
         self.wake.notify_one();
     }
 
+    /// Whether it refuses everything.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.queue.lock().closed
+    }
+
     /// Waits until nothing is in flight.
     async fn finished(&self) {
         while self.in_flight.load(Ordering::Acquire) > 0 {
