@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use fanout::give_way;
 use fanout::tail::{Announcement, Listener};
+use fanout::{Code, give_way};
 use futures::{FutureExt, StreamExt};
 use metrics::counter;
 use tokio::sync::SemaphorePermit;
@@ -114,9 +114,10 @@ async fn announce<'a>(
     };
     for _ in 0..BEHIND_MAX {
         match gateway.core().announce(wish.shard, announcement).await {
-            Ok(answer) if answer.as_of >= wish.taken => return Some(answer),
+            Ok(answer) if wish.accepts(answer.as_of) => return Some(answer),
             Err(Unannounced::Refused(fault)) => {
                 tracing::debug!(shard = %wish.shard, %fault, "announcement refused");
+                follower.is_ahead.fetch_or(fault.code == Code::Unavailable, Ordering::Relaxed);
                 give_up(follower, wish, false);
                 return None;
             }

@@ -17,6 +17,9 @@
 //! - While `Holding`, live entries are kept, in order. The answer as of A covers those at or below A; the rest follow it.
 //! - While `Live`, entries are written as they come. In a conversation each record follows the one before it without a
 //!   hole; a smaller one is dropped, a hole makes the shard `Wanted`, so that the log fills it.
+//! - In a conversation, the seq_ids that are pushed only rise, however often the log is read again. No answer is older than
+//!   `reached`, and a backlog leaves out what may have been pushed ([`positions`]). The rows name the heads, so the client
+//!   reads anything it lacks from the history.
 //!
 //! Nothing here waits or reads a clock; bytes go into a buffer that somebody else writes to a socket.
 
@@ -24,14 +27,15 @@ use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
 use fanout::Limits;
-use hashbrown::HashMap;
 use logstore::id::{ConnectionId, ConversationId, LogIndex, SeqId, ShardId};
 
+mod positions;
 mod round;
 
 pub use super::own::SendNumber;
 pub use round::Wish;
 
+use self::positions::Positions;
 use super::held::Held;
 use super::interest::Interest;
 use super::own::Own;
@@ -41,9 +45,6 @@ use crate::wire::operation::Operation;
 
 /// Frames of an entry end soon after this many bytes: clients take up to 1 MiB, and a record has at most 64 KiB.
 const FRAME_BYTES: usize = 128 << 10;
-/// Conversations whose last record is remembered. Forgetting one is safe, the fence does not need it: it only means that
-/// the next record of that conversation is not checked against the one before.
-const GIVEN_MAX: usize = 4096;
 /// A hole that so many readings of the log have not filled is no hole but how the log is.
 const HOLES_MAX: u8 = 3;
 
@@ -107,9 +108,17 @@ enum Stage {
 
 struct Slot {
     taken: LogIndex,
+    /// The newest entry that anything was written from, even in part. It never falls, and never comes from the client's cursor.
+    reached: LogIndex,
     stage: Stage,
     round: u32,
     holes: u8,
+}
+
+impl Slot {
+    fn reach(&mut self, index: LogIndex) {
+        self.reached = self.reached.max(index);
+    }
 }
 
 /// An attached connection's side of the tails.
@@ -117,7 +126,7 @@ pub struct Feed {
     connection: ConnectionId,
     shards: Arc<[ShardId]>,
     slots: Box<[Slot]>,
-    given: HashMap<ConversationId, SeqId>,
+    positions: Positions,
     own: Own,
     interest: Interest,
     /// An answer left open what became of its messages: own records are written as everybody's are.
@@ -133,12 +142,12 @@ impl Feed {
     /// A connection that has been told `cursors`, one a shard. Its caller runs rounds at once.
     pub fn new(connection: ConnectionId, shards: Arc<[ShardId]>, cursors: &[LogIndex], bounds: Bounds) -> Feed {
         debug_assert_eq!(shards.len(), cursors.len());
-        let slot = |&taken: &LogIndex| Slot { taken, stage: Stage::Wanted, round: 0, holes: 0 };
+        let slot = |&taken: &LogIndex| Slot { taken, reached: LogIndex(0), stage: Stage::Wanted, round: 0, holes: 0 };
         Feed {
             connection,
             shards,
             slots: cursors.iter().map(slot).collect(),
-            given: HashMap::new(),
+            positions: Positions::default(),
             own: Own::default(),
             interest: Interest::default(),
             gives_own: false,
@@ -228,10 +237,10 @@ impl Feed {
     }
 
     /// The answer to a send has been written, but leaves open what became of some message. Its record, should there be
-    /// one, is told as everybody's are: what was skipped is read from the log, what comes is written.
+    /// one, is told as everybody's are: what was skipped is read from the log, what comes is written. A skipped record
+    /// below one that was pushed stays a hole, which the client fills from the history.
     pub fn send_left_open(&mut self, number: SendNumber) {
         self.gives_own = true;
-        self.given.clear();
         for (slot, told) in self.own.left_open(number) {
             let slot = &mut self.slots[slot];
             slot.taken = slot.taken.min(told);
@@ -307,6 +316,7 @@ impl Feed {
     ) -> Then {
         let mut start = frame::begin(out, FLAG_PUSH, Operation::Deliver.number(), 0);
         let mut then = Then::Nothing;
+        self.slots[slot].reach(index);
         for spot in spots {
             match self.check(slot, index, spot) {
                 Check::Skip => {}
@@ -342,31 +352,23 @@ impl Feed {
 
     /// Whether a record is the next one of its conversation.
     fn check(&mut self, slot: usize, index: LogIndex, spot: &Spot) -> Check {
-        match self.given.get_mut(&spot.conversation) {
-            Some(given) if spot.seq <= *given => return Check::Skip,
-            Some(given) if spot.seq != given.next() && self.slots[slot].holes < HOLES_MAX => {
+        match self.positions.get(spot.conversation).map(|position| position.last) {
+            Some(last) if spot.seq <= last => return Check::Skip,
+            Some(last) if spot.seq != last.next() && self.slots[slot].holes < HOLES_MAX => {
                 self.slots[slot].holes += 1;
                 return Check::Hole;
             }
-            Some(given) => {
-                *given = spot.seq;
-                self.slots[slot].holes = 0;
-            }
-            None => self.note(spot.conversation, spot.seq),
+            Some(_) => self.slots[slot].holes = 0,
+            None => {}
         }
         if spot.origin != self.connection || self.gives_own {
+            self.positions.pushed(spot.conversation, spot.seq);
             return Check::Give;
         }
         // Its sender has the answer to the send instead of a copy, or will have.
+        self.positions.skipped(spot.conversation, spot.seq);
         self.own.note(slot, index);
         Check::Skip
-    }
-
-    fn note(&mut self, conversation: ConversationId, seq: SeqId) {
-        if self.given.len() >= GIVEN_MAX && !self.given.contains_key(&conversation) {
-            self.given.clear();
-        }
-        self.given.insert(conversation, seq);
     }
 
     /// The reader lags: nothing more is queued for it, and the log tells it what it misses from here on.

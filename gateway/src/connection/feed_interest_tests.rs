@@ -1,6 +1,7 @@
 //! What a client is told that looks at some conversations only.
 
 use fanout::{Extras, Quote, extras};
+use hashbrown::HashMap;
 
 use super::*;
 

@@ -13,6 +13,8 @@ use crate::wire::{proto, record};
 
 #[path = "feed_interest_tests.rs"]
 mod interest;
+#[path = "feed_order_tests.rs"]
+mod order;
 #[path = "feed_round_tests.rs"]
 mod round;
 
@@ -317,7 +319,7 @@ fn a_message_whose_answer_left_open_what_became_of_it_is_told_as_everybodys() {
     let wish = client.begin()[0];
     assert_eq!(wish.taken, LogIndex(5));
     client.answer(wish, 7, &[(1, 1), (2, 1)], &[(1, 1), (2, 1)]);
-    assert_eq!(client.pushes()[1..], [Deliver(vec![(1, 1), (2, 1)], None), CaughtUp(0, 7, true)]);
+    assert_eq!(client.pushes()[1..], [Deliver(vec![(1, 1)], None), CaughtUp(0, 7, true)]);
     // And one that reaches the log only now.
     let _ = client.entry_from(ME, 0, 8, &[(1, 2)], 10);
     assert_eq!(client.pushes(), [Deliver(vec![(1, 2)], Some((0, 8)))]);
@@ -396,9 +398,9 @@ fn a_lagging_reader_becomes_a_puller_and_misses_nothing() {
 #[test]
 fn what_is_remembered_of_conversations_is_bounded() {
     let mut client = Client::live(0);
-    for group in 0..2 * GIVEN_MAX as u64 {
+    for group in 0..2 * positions::CONVERSATIONS_MAX as u64 {
         let _ = client.live_entry(0, group + 1, &[(group, 1)]);
-        assert!(client.feed.given.len() <= GIVEN_MAX);
+        assert!(client.feed.positions.len() <= positions::CONVERSATIONS_MAX);
         client.out.clear();
     }
 }

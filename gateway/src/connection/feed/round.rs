@@ -5,6 +5,7 @@
 //! all of an answer is written.
 
 use bytes::BytesMut;
+use logstore::RecordHead;
 use logstore::id::{LogIndex, ShardId};
 use prost::Message;
 use sequencer::Record;
@@ -31,6 +32,15 @@ pub struct Wish {
     pub round: u32,
     /// What was taken for the connection: the answer has what is above.
     pub taken: LogIndex,
+    /// The newest entry that anything was written from before this round.
+    reached: LogIndex,
+}
+
+impl Wish {
+    /// Whether an answer as of this entry is new enough. An older one comes from a replica that is behind the connection.
+    pub fn accepts(&self, as_of: LogIndex) -> bool {
+        as_of >= self.taken.max(self.reached)
+    }
 }
 
 impl Feed {
@@ -61,7 +71,13 @@ impl Feed {
         }
         of_shard.round = of_shard.round.wrapping_add(1);
         of_shard.stage = Stage::Holding(Box::default());
-        Some(Wish { slot, shard: self.shards[slot], round: of_shard.round, taken: of_shard.taken })
+        Some(Wish {
+            slot,
+            shard: self.shards[slot],
+            round: of_shard.round,
+            taken: of_shard.taken,
+            reached: of_shard.reached,
+        })
     }
 
     /// Whether an answer to this wish is still waited for.
@@ -70,13 +86,14 @@ impl Feed {
         slot.round == wish.round && matches!(slot.stage, Stage::Holding(_))
     }
 
-    /// The announcement failed or its answer was too old: it is to be made again.
+    /// The announcement failed or its answer was too old: it is to be made again. Only a cursor that the client brought can be forgotten:
+    /// what this connection was sent is in the log, however far a replica lags.
     pub fn unanswered(&mut self, wish: Wish, forget_cursor: bool) {
         if self.waits_for(wish) {
             let slot = &mut self.slots[wish.slot];
             slot.stage = Stage::Wanted;
             if forget_cursor {
-                slot.taken = LogIndex(0);
+                slot.taken = slot.taken.min(slot.reached);
             }
         }
     }
@@ -86,6 +103,7 @@ impl Feed {
         if !self.waits_for(wish) {
             return None;
         }
+        self.slots[wish.slot].reach(as_of);
         // What waits is older than the rows.
         self.interest.write_heads(out);
         // At once: a buffer that grows is copied each time.
@@ -116,10 +134,10 @@ impl Feed {
         for stored in records {
             count += 1;
             let head = &stored.head;
-            if self.given.get(&head.conversation).is_some_and(|given| head.seq <= *given) {
+            if self.may_have_pushed(wish, head) {
                 continue;
             }
-            self.note(head.conversation, head.seq);
+            self.positions.pushed(head.conversation, head.seq);
             if !self.interest.wants(stored) {
                 continue;
             }
@@ -132,18 +150,27 @@ impl Feed {
         Some(count)
     }
 
+    /// Whether this record of a backlog, or a later one of its conversation, may have been pushed already.
+    fn may_have_pushed(&self, wish: Wish, head: &RecordHead) -> bool {
+        match self.positions.get(head.conversation) {
+            Some(position) => head.seq <= position.pushed,
+            None => self.positions.has_forgotten() && head.index <= wish.reached,
+        }
+    }
+
     /// All of an answer is written: what was held and is above it follows, then the word that this shard is caught up.
     pub fn answered(&mut self, wish: Wish, rows: &[Row], as_of: LogIndex, out: &mut BytesMut) {
         if !self.waits_for(wish) {
             return;
         }
         for row in rows {
-            if self.given.get(&row.conversation).is_none_or(|given| *given < row.head) {
-                self.note(row.conversation, row.head);
+            if self.positions.get(row.conversation).is_none_or(|position| position.last < row.head) {
+                self.positions.pushed(row.conversation, row.head);
             }
         }
         let slot = &mut self.slots[wish.slot];
         slot.taken = slot.taken.max(as_of);
+        slot.reach(as_of);
         let Stage::Holding(held) = std::mem::replace(&mut slot.stage, Stage::Wanted) else { return };
         if held.is_given_up {
             return;
@@ -168,7 +195,7 @@ impl Feed {
         let (mut unchanged, mut others) = (unchanged.iter().peekable(), Vec::new());
         for &wish in wishes {
             match unchanged.next_if(|(shard, _)| *shard == wish.shard) {
-                Some(&(_, as_of)) if as_of >= wish.taken => self.answered(wish, &[], as_of, out),
+                Some(&(_, as_of)) if wish.accepts(as_of) => self.answered(wish, &[], as_of, out),
                 _ => {
                     self.unanswered(wish, false);
                     others.push(wish.slot);
