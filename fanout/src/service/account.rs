@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use logstore::id::{ClientMsgId, TimeMs, UserId};
 use sequencer::state::{Look, PhcMark, claimed, name_home};
 use sequencer::{AccountSeed, Command, Outcome, People, Refusal, Sessions, Shard};
@@ -96,7 +97,8 @@ impl Accounts {
     /// Verifies a password and opens a session.
     pub async fn login(&self, name: &str, password: &str) -> Result<SessionGrant, Fault> {
         self.passwords.check_room()?;
-        self.name_shard(&claims_of(name, &self.core.limits)[0]).fresh().await?;
+        let reads: Vec<_> = self.name_shards(name).into_iter().map(|shard| shard.fresh()).collect();
+        try_join_all(reads).await?;
         // Of a name nobody has it takes as long to say so.
         let user = self.confirmed(name).await?.unwrap_or_default();
         let given = self.verify(user, password).await?;
@@ -194,15 +196,41 @@ impl Accounts {
     /// `limits.find_users`.
     pub async fn find_names(&self, names: &[String]) -> Result<Vec<(UserId, String)>, Fault> {
         self.check_find(names.len())?;
-        let mut found = Vec::with_capacity(names.len());
-        for name in names {
-            found.extend(self.named(name).await?.map(|account| (account.user, account.name)));
-        }
-        Ok(found)
+        let found = self.all_named(names).await?;
+        Ok(found.into_iter().flatten().map(|account| (account.user, account.name)).collect())
     }
 
     /// The account of a name, if somebody has it.
     pub async fn named(&self, name: &str) -> Result<Option<Named>, Fault> {
+        Ok(self.all_named(&[name.to_owned()]).await?.pop().flatten())
+    }
+
+    /// The account of each name. The names that nobody has are confirmed together.
+    async fn all_named(&self, names: &[String]) -> Result<Vec<Option<Named>>, Fault> {
+        let (mut accounts, mut shards) = (Vec::with_capacity(names.len()), Vec::new());
+        for name in names {
+            let account = self.named_here(name).await?;
+            if account.is_none() {
+                shards.extend(self.name_shards(name));
+            }
+            accounts.push(account);
+        }
+        self.core.refresh(shards).await?;
+        for (name, account) in names.iter().zip(&mut accounts) {
+            if account.is_none() {
+                *account = self.named_here(name).await?;
+            }
+        }
+        Ok(accounts)
+    }
+
+    /// The shards on which a name may be claimed.
+    fn name_shards(&self, name: &str) -> Vec<&Arc<Shard>> {
+        claims_of(name, &self.core.limits).iter().map(|claim| self.name_shard(claim)).collect()
+    }
+
+    /// The account of a name, as far as this node knows.
+    async fn named_here(&self, name: &str) -> Result<Option<Named>, Fault> {
         let Some(user) = self.confirmed(name).await? else { return Ok(None) };
         let named = |state: &Look<'_>| {
             let row = state.user(user).filter(|row| row.is_there())?;

@@ -157,12 +157,12 @@ impl Conversations {
     /// Whether the other members are told that a user writes: he may, and they are few. An error for who is no member.
     pub async fn tells_of_typing(&self, user: UserId, conversation: ConversationId) -> Result<bool, Fault> {
         named(conversation)?;
-        let looked = self.core.shard_of(conversation).look(|state, _| {
+        let looked = self.core.look_confirmed(self.core.shard_of(conversation), |state| {
             let is_active = state.member(conversation, user).is_some_and(MemberRow::is_active);
             let may_write = || state.check_may_write(conversation, user).is_ok();
             is_active.then(|| is_told(state, conversation, user) && may_write()).ok_or_else(not_member)
         });
-        looked.await?
+        looked.await
     }
 
     /// Those of `others` who are no friends of the user and have no open 1:1 with him: their presence is not his to know.
@@ -178,6 +178,9 @@ impl Conversations {
         let directs =
             unknown.iter().filter(|other| is_user_id(**other)).map(|other| ConversationId::direct(user, *other));
         let closed = self.opens.not_open(&self.core, directs).await?;
+        let shards = closed.iter().map(|direct| self.core.shard_of(*direct)).collect();
+        self.core.refresh(shards).await?;
+        let closed = self.opens.not_open(&self.core, closed.into_iter()).await?;
         unknown.retain(|other| !is_user_id(*other) || closed.contains(&ConversationId::direct(user, *other)));
         Ok(unknown)
     }

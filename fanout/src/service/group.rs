@@ -104,10 +104,9 @@ impl Groups {
     async fn admit(&self, change: GroupChange) -> Result<(SeqId, Vec<UserId>), Fault> {
         let group = change.group;
         check_group(group)?;
-        let counted =
-            self.core.shard_of(group).look(|state, _| (count(state, group) as usize, more(state, group, &change.add)));
-        let (members, more) = counted.await?;
-        self.check_room(members, more)?;
+        let has_room =
+            |state: &Look<'_>| self.check_room(count(state, group) as usize, more(state, group, &change.add));
+        self.core.look_confirmed(self.core.shard_of(group), has_room).await?;
         self.check_places(group, &change.add).await?;
         // Others may be adding some at the same time: what counts is how many there are when it is this one's turn.
         let members_max = u32::try_from(self.core.limits.group_members).unwrap_or(u32::MAX);

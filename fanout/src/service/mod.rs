@@ -1,6 +1,7 @@
 //! The rules: each request, checked against applied state, becomes commands.
 //!
-//! What a service checks here it checks to refuse early and to say why; what decides is apply, in log order.
+//! What a service checks here it checks to refuse early and to say why; what decides is apply, in log order. Applied state may
+//! lag, so a check that can refuse reads fresh state or goes through [`confirm`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use crate::{Code, Fault, Limits};
 mod account;
 mod bot;
 mod changes;
+mod confirm;
 mod conversation;
 mod deleting;
 mod device;
@@ -103,7 +105,8 @@ impl Services {
     /// The same by another clock; it only says when sessions end.
     pub fn with_clock(sequencer: Arc<Sequencer>, limits: Arc<Limits>, clock: Arc<dyn Clock>) -> Services {
         let (signals, additions) = (Rates::new(limits.user_signals), Rates::new(limits.user_group_adds));
-        let core = Arc::new(Core { sequencer, limits, clock, signals, additions });
+        let confirmations = confirm::Rounds::default();
+        let core = Arc::new(Core { sequencer, limits, clock, signals, additions, confirmations });
         tokio::spawn(resuming::run(Arc::downgrade(&core)));
         let opens = Arc::new(OpenDirects::new());
         let media = Arc::new(Media::new(Arc::clone(&core)));
@@ -154,6 +157,7 @@ struct Core {
     signals: Rates<UserId>,
     /// Groups that users make, and requests by which they add members.
     additions: Rates<UserId>,
+    confirmations: confirm::Rounds,
 }
 
 impl Core {
@@ -203,10 +207,16 @@ impl Core {
     ) -> Result<Vec<T>, Fault> {
         let mut told: Vec<Option<T>> = users.iter().map(|_| None).collect();
         let places = users.iter().copied().enumerate().filter(|(_, user)| is_user_id(*user));
+        let mut stale = Vec::new();
         for (shard, here) in self.by_shard(places, |(_, user)| ConversationId::system(*user)) {
-            let all = |state: &Look<'_>| here.iter().map(|(_, user)| say(state, *user)).collect::<Vec<_>>();
-            let said = shard.look(|state, _| all(state)).await?;
-            here.iter().zip(said).for_each(|((place, _), said)| told[*place] = said);
+            if !look_up(shard, &here, &say, &mut told).await? {
+                stale.push((shard, here));
+            }
+        }
+        // An account that this node does not know may be new.
+        self.refresh(stale.iter().map(|(shard, _)| *shard).collect::<Vec<_>>()).await?;
+        for (shard, here) in stale {
+            look_up(shard, &here, &say, &mut told).await?;
         }
         Ok(told.into_iter().flatten().collect())
     }
@@ -223,15 +233,6 @@ impl Core {
             places.entry(shard.id()).or_insert_with(|| (shard, Vec::new())).1.push(one);
         }
         places.into_values().collect()
-    }
-
-    /// What a look finds; if that is nothing, what it finds once all that anybody was told of has come here.
-    async fn found<T>(&self, shard: &Shard, mut look: impl FnMut(&Look<'_>) -> Option<T>) -> Result<Option<T>, Fault> {
-        let found = shard.look(|state, _| look(state)).await?;
-        if found.is_some() {
-            return Ok(found);
-        }
-        Ok(shard.look_fresh(|state, _| look(state)).await?)
     }
 
     /// Proposes one command; refusals become faults.
@@ -276,6 +277,20 @@ impl Core {
         let done = from.wait_for(EFFECTS_WAIT, |state| is_done(state).then_some(())).await;
         done.ok_or_else(|| timeout("telling the conversation"))
     }
+}
+
+/// Puts what a shard says of each user at that user's position in `told`. Returns whether it knows all their accounts.
+async fn look_up<T>(
+    shard: &Shard,
+    users: &[(usize, UserId)],
+    say: &impl Fn(&Look<'_>, UserId) -> Option<T>,
+    told: &mut [Option<T>],
+) -> Result<bool, Fault> {
+    let knows_all = shard.look(|state, _| {
+        users.iter().for_each(|&(position, user)| told[position] = say(state, user));
+        users.iter().all(|&(_, user)| state.user(user).is_some())
+    });
+    Ok(knows_all.await?)
 }
 
 /// Whether there is an account that has not been deleted.

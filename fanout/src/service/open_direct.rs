@@ -64,7 +64,10 @@ impl OpenDirects {
         core.execute(core.home_of(user), Command::OpenDirect { initiator: user, peer }).await?;
         // Both users exist, so it will open; that a home once said otherwise of a peer who came later means nothing.
         let known = |state: &Look<'_>| state.any_conversation(id).and_then(opened);
-        core.shard_of(id).wait_for(EFFECTS_WAIT, known).await.ok_or_else(|| timeout("opening the conversation"))??;
+        let shard = core.shard_of(id);
+        let is_open =
+            || async { shard.wait_for(EFFECTS_WAIT, known).await.ok_or_else(|| timeout("opening the conversation"))? };
+        core.confirmed(shard, is_open).await?;
         self.remember(&[id]);
         Ok(())
     }

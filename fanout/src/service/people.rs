@@ -145,7 +145,7 @@ impl Relations {
 
     /// Who may write to a user, and who sees whether he is there.
     pub async fn policy(&self, user: UserId) -> Result<(WhoMayWrite, WhoSees), Fault> {
-        let policy = self.core.home_of(user).look(|state, _| {
+        let policy = self.core.found(self.core.home_of(user), |state| {
             let person = state.user(user)?.person();
             Some((person.policy, person.seen_by))
         });
@@ -177,10 +177,13 @@ impl Relations {
             self.core.count_signal(user)?;
         }
         if matches!(step, FriendStep::Ask(_) | FriendStep::Accept) {
-            self.check_friends(user, peer).await?;
+            if !self.core.exists(peer).await? {
+                return Err(no_such_user());
+            }
+            self.core.confirmed(self.core.home_of(user), || self.check_friends(user, peer)).await?;
         }
         if matches!(step, FriendStep::Ask(_)) {
-            self.check_place(user, peer).await?;
+            self.core.confirmed(self.core.home_of(peer), || self.check_place(user, peer)).await?;
         }
         let (low, high) = (self.core.home_of(user.min(peer)), self.core.home_of(user.max(peer)));
         let step = Command::People(Box::new(People::Befriend { user, peer, step }));
@@ -325,11 +328,8 @@ impl Relations {
         has_place.then_some(()).ok_or_else(full)
     }
 
-    /// Whether there is such a peer, and a place for him among the friends.
+    /// Whether the user has room for this peer among their friends.
     async fn check_friends(&self, user: UserId, peer: UserId) -> Result<(), Fault> {
-        if !self.core.exists(peer).await? {
-            return Err(no_such_user());
-        }
         let most = self.core.limits.friends as usize;
         let friends = self.core.home_of(user).look(|state, _| {
             let (row, now) = (state.user(user)?, state.time());

@@ -16,6 +16,7 @@ use sequencer::{Capacity, Command, CursorMove, CursorMoved, Proposal, Refusal, S
 use smallvec::SmallVec;
 use tokio::sync::{Notify, oneshot};
 
+use super::confirm::needs_confirmation;
 use super::readers::{self, ReadersPage, ReadersQuery};
 use super::{Core, is_told, named};
 use crate::push::Badges;
@@ -138,18 +139,46 @@ impl Inner {
         mut news: impl FnMut(ShardId, CursorMoved),
     ) -> Vec<(u32, Fault)> {
         let mut refused = Vec::new();
-        for (position, &(conversation, seq)) in moves.iter().enumerate() {
-            let noted = match self.check_count(position) {
-                Ok(()) => self.note(user, conversation, seq, which).await,
-                Err(fault) => Err(fault),
-            };
-            match noted {
+        // Nothing is noted before the last wait: a caller may drop this future while it waits, and ask again.
+        let checked = self.check_all(user, moves, which).await;
+        for (position, (&(conversation, _), checked)) in moves.iter().zip(checked).enumerate() {
+            match checked.and_then(|checked| self.note(user, conversation, checked)) {
                 Ok(Some((shard, cursor))) => news(shard, cursor),
                 Ok(None) => {}
                 Err(fault) => refused.push((position as u32, fault)),
             }
         }
         refused
+    }
+
+    /// Checks every move. All refusals are confirmed together.
+    async fn check_all(&self, user: UserId, moves: &[(ConversationId, SeqId)], which: Which) -> SmallVec<[Verdict; 4]> {
+        let (mut verdicts, mut refused) = (SmallVec::<[Verdict; 4]>::new(), Vec::new());
+        for (position, &(conversation, seq)) in moves.iter().enumerate() {
+            if let Err(fault) = self.check_count(position).and_then(|()| named(conversation)) {
+                verdicts.push(Err(fault));
+                continue;
+            }
+            let verdict = self.check_one(user, (conversation, seq), which).await;
+            if verdict.as_ref().is_err_and(needs_confirmation) {
+                refused.push((position, self.core.shard_of(conversation)));
+            }
+            verdicts.push(verdict);
+        }
+        let shards = refused.iter().map(|(_, shard)| *shard).collect();
+        let failed = self.core.refresh_each(shards).await;
+        for (position, shard) in refused {
+            verdicts[position] = match failed.get(&shard.id()) {
+                Some(fault) => Err(fault.clone()),
+                None => self.check_one(user, moves[position], which).await,
+            };
+        }
+        verdicts
+    }
+
+    async fn check_one(&self, user: UserId, (conversation, seq): (ConversationId, SeqId), which: Which) -> Verdict {
+        let shard = self.core.shard_of(conversation);
+        shard.look(|state, held| check(state, held, user, conversation, seq, which)).await?
     }
 
     fn check_count(&self, position: usize) -> Result<(), Fault> {
@@ -159,19 +188,14 @@ impl Inner {
     }
 
     /// Notes one move. Gives the cursor if it is news that others are to hear of.
-    async fn note(
+    fn note(
         &self,
         user: UserId,
         conversation: ConversationId,
-        seq: SeqId,
-        which: Which,
+        checked: Option<Checked>,
     ) -> Result<Option<(ShardId, CursorMoved)>, Fault> {
-        named(conversation)?;
+        let Some(checked) = checked else { return Ok(None) };
         let shard = self.core.shard_of(conversation);
-        let checked = shard.look(|state, held| check(state, held, user, conversation, seq, which)).await?;
-        let Some(checked) = checked? else {
-            return Ok(None);
-        };
         let mut pending = self.pending_of(shard.id()).lock();
         let is_news = pending.note((conversation, user), checked.noted)?;
         if pending.cursors.len() > PENDING_MAX / 2 {
@@ -266,6 +290,9 @@ async fn propose(shard: &Shard, moves: Vec<CursorMove>) -> Result<(), Capacity> 
     let results = reply.await.map_err(|_| Capacity::NotLeading)?;
     results.into_iter().next().unwrap_or(Err(Capacity::NotLeading)).map(drop)
 }
+
+/// The result of checking a move; `None` if the cursor is there already.
+type Verdict = Result<Option<Checked>, Fault>;
 
 /// A move that is right.
 struct Checked {

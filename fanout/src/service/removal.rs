@@ -77,6 +77,14 @@ impl Removals {
         request: ClientMsgId,
     ) -> Result<SeqId, Fault> {
         named(conversation)?;
+        let shard = self.core.shard_of(conversation);
+        let record = self.core.confirmed(shard, || self.recallable(user, conversation, seq)).await?;
+        self.sender.check_rate(conversation)?;
+        self.recall_record(&record, (user, request), false).await
+    }
+
+    /// The message, if this user may recall it.
+    async fn recallable(&self, user: UserId, conversation: ConversationId, seq: SeqId) -> Result<Record, Fault> {
         let member = |state: &Look<'_>| {
             let row = state.member(conversation, user)?;
             Some((row.is_active() && row.role != Role::Member, row.sees(seq), state.time()))
@@ -88,8 +96,7 @@ impl Removals {
         if !is_admin {
             self.check_own(&record, user, now)?;
         }
-        self.sender.check_rate(conversation)?;
-        self.recall_record(&record, (user, request), false).await
+        Ok(record)
     }
 
     fn check_own(&self, record: &Record, user: UserId, now: TimeMs) -> Result<(), Fault> {
@@ -116,7 +123,8 @@ impl Removals {
         request: ClientMsgId,
     ) -> Result<SeqId, Fault> {
         named(conversation)?;
-        let record = self.countable(conversation, seq).await?;
+        let record =
+            self.core.confirmed(self.core.shard_of(conversation), || self.countable(conversation, seq)).await?;
         self.recall_record(&record, (record.head.sender, request), true).await
     }
 
@@ -155,11 +163,14 @@ impl Removals {
     pub async fn trim(&self, conversation: ConversationId, before: SeqId) -> Result<TrimDone, Fault> {
         named(conversation)?;
         let shard = self.core.shard_of(conversation);
-        let row = shard.look(|state, _| state.conversation(conversation).map(|row| (row.last_seq, row.floor())));
-        let (last, floor) = row.await?.ok_or_else(no_such_conversation)?;
-        if before > last.next() || before == SeqId(0) {
-            return Err(Fault::new(Code::BadRange, format!("the newest record is {last}")));
-        }
+        let floor = self.core.look_confirmed(shard, |state| {
+            let row = state.conversation(conversation).ok_or_else(no_such_conversation)?;
+            if before > row.last_seq.next() || before == SeqId(0) {
+                return Err(Fault::new(Code::BadRange, format!("the newest record is {}", row.last_seq)));
+            }
+            Ok(row.floor())
+        });
+        let floor = floor.await?;
         if before <= floor.before.max(SeqId(1)) {
             return Ok(TrimDone { before: floor.before, messages: 0 });
         }

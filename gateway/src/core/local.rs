@@ -168,10 +168,11 @@ impl Core for LocalCore {
 
     fn announce(&self, shard: ShardId, announcement: Announcement) -> BoxFuture<'_, Result<Missed, Unannounced>> {
         async move {
-            self.tails.announce(shard, announcement).await.map(Missed::from).map_err(|fault| {
-                let is_behind = self.sequencer.shard(shard).is_some_and(|s| s.applied() < announcement.cursor);
-                if is_behind { Unannounced::Behind } else { Unannounced::Refused(fault) }
-            })
+            match (self.tails.announce(shard, announcement).await, self.sequencer.shard(shard)) {
+                (Ok(attachment), _) => Ok(Missed::from(attachment)),
+                (Err(fault), Some(shard)) => Err(Unannounced::of(fault, shard, announcement.cursor).await),
+                (Err(fault), None) => Err(Unannounced::Refused(fault)),
+            }
         }
         .boxed()
     }

@@ -11,6 +11,7 @@ mod routes;
 mod watches;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use fanout::Fault;
@@ -18,6 +19,7 @@ use fanout::service::{Done, Outgoing};
 use fanout::tail::{Announcement, Device, Listener};
 use futures::future::BoxFuture;
 use logstore::id::{ConnectionId, HistoryId, LogIndex, ShardId, UserId};
+use sequencer::{Capacity, Shard};
 
 use crate::connection::{Caller, Connection};
 use crate::session::Gateway;
@@ -36,10 +38,27 @@ pub type Positions = Vec<(ShardId, LogIndex)>;
 /// Why an announcement was not answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unannounced {
-    /// The replica has not applied yet what the device has been told.
+    /// The cursor is ahead of the shard, even after a linearizable read. An older core says this whenever its replica lags.
     Behind,
     /// Anything else: the shard is to be announced again.
     Refused(Fault),
+}
+
+/// How long a cursor that is ahead of a replica waits for the leader. It holds one of the gateway's attach permits meanwhile.
+const CONFIRM_WITHIN: Duration = Duration::from_millis(500);
+
+impl Unannounced {
+    /// Why an announcement failed. A replica that lags says nothing about the cursor.
+    async fn of(fault: Fault, shard: &Shard, cursor: LogIndex) -> Unannounced {
+        if shard.applied() >= cursor {
+            return Unannounced::Refused(fault);
+        }
+        match tokio::time::timeout(CONFIRM_WITHIN, shard.fresh()).await {
+            Ok(Ok(())) if shard.applied() < cursor => Unannounced::Behind,
+            Ok(Ok(())) => Unannounced::Refused(fault),
+            _ => Unannounced::Refused(Capacity::NotLeading.into()),
+        }
+    }
 }
 
 /// All that a gateway asks of a core.

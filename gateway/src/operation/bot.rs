@@ -68,6 +68,7 @@ pub(super) async fn login(core: &LocalCore, body: Bytes) -> Answer {
 pub(super) async fn set_webhook(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let proto::SetBotWebhook { bot, url, secret } = parse(body)?;
     let bot = core.services().bots.seen_by(caller.user, UserId(bot)).await?.user;
+    webhook::refresh(core).await?;
     let secret = match core.hooks().of_bot(bot) {
         Some(hook) if url.is_empty() => core.hooks().remove(&hook.name).await.map(|()| None)?,
         None if url.is_empty() => None,
@@ -84,6 +85,7 @@ pub(super) async fn set_webhook(core: &LocalCore, caller: Caller, body: Bytes) -
 pub(super) async fn replay(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let proto::ReplayBotWebhook { bot, position, since_ms } = parse(body)?;
     let bot = core.services().bots.seen_by(caller.user, UserId(bot)).await?.user;
+    webhook::refresh(core).await?;
     let hook = core.hooks().of_bot(bot).ok_or_else(|| Fault::new(Code::BadField, "the bot has no webhook"))?;
     core.hooks().replay(&hook.name, webhook::from(&position, since_ms)?).await?;
     Ok(BytesMut::new())

@@ -12,6 +12,7 @@ use crate::wire::proto;
 /// One without an address is taken away.
 pub(super) async fn set(core: &LocalCore, body: Bytes) -> Answer {
     let proto::SetWebhook { name, url, secret, messages, groups, presence } = parse(body)?;
+    refresh(core).await?;
     if url.is_empty() {
         core.hooks().remove(&name).await?;
     } else {
@@ -33,6 +34,7 @@ pub(super) fn list(core: &LocalCore) -> Answer {
 
 pub(super) async fn replay(core: &LocalCore, body: Bytes) -> Answer {
     let proto::ReplayWebhook { name, position, since_ms } = parse(body)?;
+    refresh(core).await?;
     core.hooks().replay(&name, from(&position, since_ms)?).await?;
     Ok(BytesMut::new())
 }
@@ -49,4 +51,9 @@ pub(super) fn from(position: &str, since_ms: u64) -> Result<Position, Fault> {
         "" => Ok(Position::Since(TimeMs(since_ms))),
         said => said.parse().map_err(|why| Fault::new(Code::BadField, why)),
     }
+}
+
+/// Waits until this node knows every webhook. They are in the first shard, and a change is both checked against them and built on them.
+pub(super) async fn refresh(core: &LocalCore) -> Result<(), Fault> {
+    Ok(core.sequencer().shards()[0].fresh().await?)
 }

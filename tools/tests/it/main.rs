@@ -25,6 +25,7 @@ mod live_import_interrupted;
 mod log;
 mod log_merged;
 mod long_export;
+mod minority;
 mod permissions;
 mod personal;
 mod points;

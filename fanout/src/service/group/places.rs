@@ -16,6 +16,10 @@ const PART_OF_SHARE: u64 = 4;
 impl Groups {
     /// Refuses if one of these is to come into a group and has no place for another one. Who is in it already has his place.
     pub(super) async fn check_places(&self, group: ConversationId, users: &[UserId]) -> Result<(), Fault> {
+        self.core.confirmed_on(self.core.sequencer.shards(), || self.check_places_here(group, users)).await
+    }
+
+    async fn check_places_here(&self, group: ConversationId, users: &[UserId]) -> Result<(), Fault> {
         let (most, shards) = (self.core.limits.user_groups, self.core.sequencer.shards());
         let few = most / (PART_OF_SHARE * shards.len() as u64);
         let busy = self.core.shard_of(group).look(|state, _| newcomers_with(state, group, users, few)).await?;

@@ -98,7 +98,7 @@ impl Media {
         let about = check_about(about, policy, self.core.limits.media_bytes)?;
         self.check_member(user, about.conversation).await?;
         let (media, expires, limits) = (media_of(user, request), self.expires(policy), &self.core.limits);
-        self.check_uploads(user, media, about.size).await?;
+        self.core.confirmed(self.core.home_of(user), || self.check_uploads(user, media, about.size)).await?;
         let terms = UploadTerms {
             until: expires,
             open_max: u32::try_from(limits.media_uploads).unwrap_or(u32::MAX),
@@ -217,13 +217,11 @@ impl Media {
             ConversationName::Direct(low, high) if user == low || user == high => Ok(()),
             ConversationName::Direct(..) | ConversationName::System(_) => Err(not_member()),
             ConversationName::Group(_) => {
-                let shard = self.core.shard_of(conversation);
-                let member = shard.look(|state, _| state.member(conversation, user).map(|member| member.is_active()));
-                match member.await? {
-                    Some(true) => Ok(()),
-                    Some(false) => Err(not_member()),
-                    None => Err(no_such_conversation()),
-                }
+                let is_member = |state: &Look<'_>| {
+                    let member = state.member(conversation, user).ok_or_else(no_such_conversation)?;
+                    member.is_active().then_some(()).ok_or_else(not_member)
+                };
+                self.core.look_confirmed(self.core.shard_of(conversation), is_member).await
             }
         }
     }

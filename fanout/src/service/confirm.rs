@@ -1,0 +1,136 @@
+//! Confirms refusals that were decided on this replica's state, which may lag behind the cluster's.
+//!
+//! A check that passes costs nothing more. A check that refuses for good is run again after a linearizable read ([`Shard::fresh`]), and the
+//! second result stands. If no leader confirms the read, the answer is `unavailable`, which clients retry.
+//!
+//! What always holds:
+//! - Only checks are repeated. They read state and change nothing, so no command is proposed twice and no rate is counted twice.
+//! - Confirmations start together, at most every [`INTERVAL`], and a shard asks its leader once for all that wait. The load that refusals
+//!   put on a leader does not grow with their number.
+//! - A shard without other replicas is never stale, and nothing waits for it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use logstore::id::ShardId;
+use parking_lot::Mutex;
+use sequencer::Shard;
+use sequencer::state::Look;
+use tokio::time::Instant;
+
+use super::Core;
+use crate::Fault;
+
+/// Shortest time between two rounds of confirmations on one node, and so the longest extra wait of a refusal.
+const INTERVAL: Duration = Duration::from_millis(10);
+
+/// When the latest round of confirmations starts, or started.
+#[derive(Default)]
+pub(super) struct Rounds(Mutex<Option<Instant>>);
+
+impl Rounds {
+    /// The start of the round that a confirmation joins now.
+    fn join(&self, now: Instant) -> Instant {
+        let mut latest = self.0.lock();
+        let start = match *latest {
+            Some(start) if start >= now => start,
+            Some(start) => now.max(start + INTERVAL),
+            None => now,
+        };
+        *latest.insert(start)
+    }
+}
+
+impl Core {
+    /// The result of a check that reads `shard`. A final refusal is returned only if it holds on fresh state.
+    pub(super) async fn confirmed<T, F>(&self, shard: &Arc<Shard>, check: impl Fn() -> F) -> Result<T, Fault>
+    where
+        F: Future<Output = Result<T, Fault>>,
+    {
+        self.confirmed_on(std::slice::from_ref(shard), check).await
+    }
+
+    /// The same for a check that reads several shards.
+    pub(super) async fn confirmed_on<T, F>(&self, shards: &[Arc<Shard>], check: impl Fn() -> F) -> Result<T, Fault>
+    where
+        F: Future<Output = Result<T, Fault>>,
+    {
+        match check().await {
+            Err(fault) if needs_confirmation(&fault) => {}
+            result => return result,
+        }
+        self.refresh(shards.iter().collect()).await?;
+        check().await
+    }
+
+    /// The same for a check that is one look at the shard's state.
+    pub(super) async fn look_confirmed<T>(
+        &self,
+        shard: &Arc<Shard>,
+        look: impl Fn(&Look<'_>) -> Result<T, Fault>,
+    ) -> Result<T, Fault> {
+        self.confirmed(shard, || async { shard.look(|state, _| look(state)).await? }).await
+    }
+
+    /// What a look finds. That there is nothing is confirmed like a refusal.
+    pub(super) async fn found<T>(
+        &self,
+        shard: &Arc<Shard>,
+        mut look: impl FnMut(&Look<'_>) -> Option<T>,
+    ) -> Result<Option<T>, Fault> {
+        let found = shard.look(|state, _| look(state)).await?;
+        if found.is_some() {
+            return Ok(found);
+        }
+        self.refresh(vec![shard]).await?;
+        Ok(shard.look(|state, _| look(state)).await?)
+    }
+
+    /// Waits until these shards are fresh; fails if one of them cannot be.
+    pub(super) async fn refresh(&self, shards: Vec<&Arc<Shard>>) -> Result<(), Fault> {
+        self.refresh_each(shards).await.into_values().next().map_or(Ok(()), Err)
+    }
+
+    /// The same for a batch whose items are answered one by one: returns the shards that failed. A shard may be named many times.
+    pub(super) async fn refresh_each(&self, mut shards: Vec<&Arc<Shard>>) -> BTreeMap<ShardId, Fault> {
+        shards.retain(|shard| shard.is_replicated());
+        if shards.is_empty() {
+            return BTreeMap::new();
+        }
+        shards.sort_unstable_by_key(|shard| shard.id());
+        shards.dedup_by_key(|shard| shard.id());
+        tokio::time::sleep_until(self.confirmations.join(Instant::now())).await;
+        let reads: Vec<_> = shards.iter().map(|shard| shard.fresh()).collect();
+        let results = join_all(reads).await;
+        shards.iter().zip(results).filter_map(|(shard, result)| Some((shard.id(), result.err()?.into()))).collect()
+    }
+}
+
+/// Whether a client takes this for the last word on its request: a 2xx or 3xx code without a time to retry.
+pub(super) fn needs_confirmation(fault: &Fault) -> bool {
+    (200..400).contains(&fault.code.number()) && fault.retry_after.is_zero()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn a_flood_of_refusals_shares_one_round_per_interval() {
+        let (rounds, began) = (Rounds::default(), Instant::now());
+        let mut starts = BTreeSet::new();
+        for micros in 0..100_000 {
+            let now = began + Duration::from_micros(micros);
+            let start = rounds.join(now);
+            assert!(now <= start && start <= now + INTERVAL);
+            starts.insert(start);
+        }
+        assert_eq!(starts.len(), 11);
+        let later = began + Duration::from_secs(1);
+        assert_eq!(rounds.join(later), later, "a single refusal does not wait");
+    }
+}

@@ -1,0 +1,142 @@
+//! Three nodes and a gateway on free loopback ports. The gateway follows node 3, which the test can cut off from the other nodes.
+
+use std::net::TcpListener as StdListener;
+use std::process::{Child, Stdio};
+use std::time::Duration;
+
+use gateway::cluster_file::ClusterFile;
+use logstore::id::NodeId;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::sync::watch;
+
+use crate::house::{House, PATIENCE};
+
+/// Between two attempts at something that has to succeed soon.
+pub const RETRY: Duration = Duration::from_millis(20);
+
+pub struct Cluster {
+    pub nodes: Vec<Process>,
+    pub gateway: Process,
+    is_cut: watch::Sender<bool>,
+    /// Keep the ports from being given to other tests.
+    _ports: Vec<TcpSocket>,
+    pub house: House,
+}
+
+/// A server. Dropping it kills it.
+pub struct Process {
+    child: Child,
+    pub clients: String,
+    pub http: String,
+}
+
+impl Cluster {
+    pub async fn start() -> Cluster {
+        let (house, mut ports) = (House::closed(tempfile::tempdir().unwrap()), Vec::new());
+        let (peers, core) = ([(); 3].map(|()| reserve(&mut ports)), reserve(&mut ports));
+        let (plan, is_cut) = (ClusterFile::plan(4, &peers), watch::Sender::new(false));
+        gateway::node::create_dev_keys(house.dir.path()).unwrap();
+        let mut nodes = Vec::new();
+        for (node, listen) in (1..=3).zip(&peers) {
+            let (mut seen, name) = (plan.clone(), format!("node-{node}"));
+            for other in seen.nodes.iter_mut().filter(|other| (node == 3) != (other.node == NodeId(3))) {
+                other.address = proxy(other.address.clone(), is_cut.subscribe());
+            }
+            seen.found(&house.path(&name), NodeId(node), true, "now").unwrap();
+            let mut settings = vec![
+                format!("--set=cluster.listen={listen}"),
+                format!("--set=auth.token_key_file={}", house.path("keys/token.pem").display()),
+                format!("--set=auth.admin_key_file={}", house.path("keys/admin.pem").display()),
+                "--set=journal.file_bytes=4MiB".to_owned(),
+            ];
+            settings.extend((node == 3).then(|| format!("--set=core.listen={core}")));
+            nodes.push(Process::spawn(&house, &name, &settings, &mut ports));
+        }
+        let roles = ["--roles=gateway".to_owned(), format!("--core={core}")];
+        let gateway = Process::spawn(&house, "gateway", &roles, &mut ports);
+        for process in nodes.iter().chain([&gateway]) {
+            tokio::time::timeout(PATIENCE, process.ready()).await.expect("a server gets ready");
+        }
+        Cluster { nodes, gateway, is_cut, _ports: ports, house }
+    }
+
+    /// Cuts node 3 off from the other nodes, or connects it again.
+    pub fn cut_off(&self, is_cut: bool) {
+        self.is_cut.send_replace(is_cut);
+    }
+}
+
+impl Process {
+    fn spawn(house: &House, name: &str, arguments: &[String], ports: &mut Vec<TcpSocket>) -> Process {
+        let (clients, http) = (reserve(ports), reserve(ports));
+        std::fs::create_dir_all(house.path(name)).unwrap();
+        let mut command = house.skein(&["server", "--dev", "--listen", &clients, "--http", &http]);
+        command.arg("--data-dir").arg(house.path(name)).args(arguments).env_remove("SKEIN_SERVER");
+        Process { child: command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap(), clients, http }
+    }
+
+    async fn ready(&self) {
+        while !self.request("GET /readyz", "", "").await.is_ok_and(|answer| answer.starts_with("HTTP/1.1 200")) {
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    /// The whole response to an HTTP request.
+    pub async fn request(&self, line: &str, token: &str, body: &str) -> std::io::Result<String> {
+        let mut stream = TcpStream::connect(&self.http).await?;
+        let headers = format!("Host: x\r\nAuthorization: Bearer {token}\r\nContent-Length: {}", body.len());
+        stream.write_all(format!("{line} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n{body}").as_bytes()).await?;
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).await?;
+        Ok(answer)
+    }
+
+    pub fn kill(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+/// A port that is bound but not listened on, so that a server can take it by its number.
+fn reserve(ports: &mut Vec<TcpSocket>) -> String {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address = socket.local_addr().unwrap().to_string();
+    ports.push(socket);
+    address
+}
+
+/// Forwards connections to `target`, and closes all of them while the network is cut. Returns its address.
+fn proxy(target: String, is_cut: watch::Receiver<bool>) -> String {
+    let listener = StdListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let (address, listener) = (listener.local_addr().unwrap(), TcpListener::from_std(listener).unwrap());
+    tokio::spawn(async move {
+        while let Ok((incoming, _)) = listener.accept().await {
+            let (target, mut is_cut) = (target.clone(), is_cut.clone());
+            tokio::spawn(async move {
+                tokio::select! {
+                    biased;
+                    _ = is_cut.wait_for(|is_cut| *is_cut) => {}
+                    _ = forward(incoming, target) => {}
+                }
+            });
+        }
+    });
+    address.to_string()
+}
+
+async fn forward(mut incoming: TcpStream, target: String) -> std::io::Result<()> {
+    let mut outgoing = TcpStream::connect(target).await?;
+    incoming.set_nodelay(true)?;
+    outgoing.set_nodelay(true)?;
+    copy_bidirectional(&mut incoming, &mut outgoing).await.map(drop)
+}
