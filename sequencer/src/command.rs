@@ -12,6 +12,7 @@ mod media;
 mod people;
 mod personal;
 mod push_token;
+mod redaction;
 
 use bytes::Bytes;
 use logstore::RecordKind;
@@ -30,6 +31,7 @@ pub use media::{MediaAbout, MediaStep, MessageName, UploadTerms};
 pub use people::{Befriended, ContactChange, FriendStep, People, Sessions};
 pub use personal::{Marks, NewMarks, Personal, PersonalChange};
 pub use push_token::{Token, TokenChange, TokenHeld, TokenOf};
+pub use redaction::Redaction;
 
 use crate::state::{News, PhcMark};
 
@@ -226,6 +228,8 @@ pub enum Command {
     Token(Box<TokenChange>),
     /// What becomes of who follows this shard's log from outside.
     Follow(Follow),
+    /// Removes a copy of an erased user's words.
+    Redact(Box<Redaction>),
     /// Something about media.
     Media(Box<MediaStep>),
     /// Something about bots.

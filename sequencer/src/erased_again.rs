@@ -4,7 +4,7 @@
 //!   notes of erasures in deltas of later saves ---> segments of this one, less those bodies; the newest notes them, too
 //! ```
 //!
-//! What always holds: what is read stays as it is; no segment that comes out holds a body of what is listed; heads stay, so that a
+//! What always holds: what is read stays as it is; no segment that comes out holds a body of what is listed, or a copy of it; heads stay, so that a
 //! retry finds its seq_id; and who copies the segments that come out learns of the erasures from them.
 
 use std::collections::BTreeMap;
@@ -13,12 +13,13 @@ use std::sync::Arc;
 use logstore::SegmentSet;
 use logstore::id::{LogIndex, TimeMs, UserId};
 use logstore::io::Disk;
-use logstore::merge::{DropRules, MergePlan, MergeRun, run_with_rows};
+use logstore::merge::{DropRules, MergePlan, MergeRun, run_edited};
 use logstore::segment::{BuildOptions, DeltaRow, Item, Segment, SegmentInfo};
 
+use crate::redaction::{Rules, search};
 use crate::state::{ErasedRow, Key};
 use crate::store::Row;
-use crate::{Error, Result};
+use crate::{Error, Redaction, Result};
 
 /// Of each user the erasure that was asked for last.
 pub type Erased = BTreeMap<UserId, ErasedRow>;
@@ -71,32 +72,53 @@ pub fn last_entry_at(set: &SegmentSet, time: TimeMs) -> Result<LogIndex> {
 /// Writes what holds bodies of erased messages once more, without them, to another disk; the newest segment in any case, unless it
 /// notes all of them. States what was written: each takes the place of the segment with the same seals. Reads every record.
 pub fn rewrite(disk: &Arc<dyn Disk>, set: &SegmentSet, erased: &Erased) -> Result<Vec<SegmentInfo>> {
-    let rows = missing_notes(set, erased)?;
+    let missing = missing_erasures(set, erased)?;
+    let (copies, rows) = copies_and_rows(set, &missing)?;
+    let in_newest = Rules { records: copies.records.clone(), ..Rules::default() };
     let erasures: BTreeMap<_, _> = erased.iter().map(|(user, one)| (*user, one.upto)).collect();
     let rules = DropRules { erasures, ..DropRules::default() };
     let mut rewritten = Vec::new();
     for (place, segment) in set.segments().iter().enumerate() {
         let is_newest = place + 1 == set.segments().len();
-        let rows = if is_newest { &rows[..] } else { &[] };
-        if !rows.is_empty() || holds_any(segment, &rules)? {
-            rewritten.push(rewrite_one(disk, set, segment, rules.clone(), rows)?);
+        let (copies, rows) = if is_newest { (&in_newest, &rows[..]) } else { (&copies, &[][..]) };
+        if !rows.is_empty() || copies.change(segment)? || holds_any(segment, &rules)? {
+            rewritten.push(rewrite_one(disk, set, segment, (rules.clone(), copies), rows)?);
         }
     }
     Ok(rewritten)
 }
 
-/// Notes of what no segment here says.
-fn missing_notes(set: &SegmentSet, erased: &Erased) -> Result<Vec<DeltaRow>> {
+/// The erasures that no segment here notes: they were asked for later. The others are done, or go on when a node starts.
+fn missing_erasures(set: &SegmentSet, erased: &Erased) -> Result<Erased> {
     let mut known = Erased::new();
     for segment in set.segments() {
         known.extend(noted(segment)?);
     }
     let is_missing = |(user, one): &(&UserId, &ErasedRow)| known.get(*user).is_none_or(|known| known.asked < one.asked);
-    let note = |(user, one): (&UserId, &ErasedRow)| DeltaRow {
-        key: Key::Erased(*user).encode(),
-        value: Some(Row::Erased(*one).encode()),
-    };
-    Ok(erased.iter().filter(is_missing).map(note).collect())
+    Ok(erased.iter().filter(is_missing).map(|(user, one)| (*user, *one)).collect())
+}
+
+/// The copies of these users' words, and the rows for the newest segment in the order of keys: the notes of the erasures, and the
+/// current version of every row whose older versions are dropped. No note of a redaction is written, so this needs no level.
+fn copies_and_rows(set: &SegmentSet, erased: &Erased) -> Result<(Rules, Vec<DeltaRow>)> {
+    let mut copies = Rules::default();
+    if erased.is_empty() {
+        return Ok((copies, Vec::new()));
+    }
+    let found = search(set, erased, &|| true)?;
+    for step in found.steps {
+        match step {
+            Redaction::Record { conversation, seq, part } => {
+                copies.records.entry((conversation, seq)).or_default().insert(part);
+            }
+            Redaction::Row { key, .. } => copies.rows.extend([key.encode()]),
+            Redaction::Searched { .. } => {}
+        }
+    }
+    let mut rows = found.rows;
+    copies.rows.extend(rows.keys().map(Key::encode));
+    rows.extend(erased.iter().map(|(user, one)| (Key::Erased(*user), Row::Erased(*one))));
+    Ok((copies, rows.iter().map(|(key, row)| DeltaRow { key: key.encode(), value: Some(row.encode()) }).collect()))
 }
 
 fn holds_any(segment: &Arc<Segment>, rules: &DropRules) -> Result<bool> {
@@ -113,12 +135,12 @@ fn rewrite_one(
     disk: &Arc<dyn Disk>,
     set: &SegmentSet,
     segment: &Segment,
-    rules: DropRules,
+    (rules, copies): (DropRules, &Rules),
     rows: &[DeltaRow],
 ) -> Result<SegmentInfo> {
     let (manifest, first) = (set.manifest(), segment.span().first);
     let plan = MergePlan::rewrite(manifest, first, rules, segment.span().upto);
     let plan = plan.ok_or_else(|| Error::Raft { shard: manifest.shard(), what: format!("seal {first} is nowhere") })?;
     let options = BuildOptions::default();
-    Ok(run_with_rows(&plan, MergeRun { disk, set, options: &options, pace: &mut |_| {} }, rows)?)
+    Ok(run_edited(&plan, MergeRun { disk, set, options: &options, pace: &mut |_| {} }, rows, copies, &|| true)?)
 }

@@ -43,7 +43,10 @@ impl Level {
     /// What this level adds to the one below, for operators.
     pub fn adds(self) -> &'static [&'static str] {
         match self {
-            Level::SECOND => &["a replica stops at a log entry that it cannot read instead of skipping it"],
+            Level::SECOND => &[
+                "a replica stops at a log entry that it cannot read instead of skipping it",
+                "an erasure also removes copies of the user's words, such as quotes, forwards, nicknames and reactions",
+            ],
             _ => &[],
         }
     }
@@ -78,6 +81,7 @@ impl Command {
         match self {
             Command::Level(level) => Level(level.0.saturating_sub(1)).max(Level::FIRST),
             Command::Effects { effects, .. } => effects.iter().map(Effect::level).max().unwrap_or_default(),
+            Command::Redact(_) => Level::SECOND,
             Command::Init { .. }
             | Command::BeginHistory { .. }
             | Command::Send(_)

@@ -14,6 +14,7 @@ mod level;
 mod outcome;
 pub mod points;
 mod raft;
+pub mod redaction;
 mod rpc;
 mod runtime;
 mod sealed_history;
@@ -28,8 +29,8 @@ pub use codec::{BatchBuilder, Malformed, encoded_len};
 pub use command::{
     AccountSeed, Batch, Befriended, BotStep, Command, ContactChange, CountReactions, CursorMove, Edit, Effect, Follow,
     FriendStep, GroupChange, GroupEdit, GroupEdited, GroupSet, Import, ImportId, ImportedRecord, Joining, LinkId,
-    Marks, MediaAbout, MediaStep, MessageName, NewMarks, People, Personal, PersonalChange, React, Recall, Retention,
-    Send, Sessions, Token, TokenChange, TokenHeld, TokenOf, UploadTerms, Woken,
+    Marks, MediaAbout, MediaStep, MessageName, NewMarks, People, Personal, PersonalChange, React, Recall, Redaction,
+    Retention, Send, Sessions, Token, TokenChange, TokenHeld, TokenOf, UploadTerms, Woken,
 };
 pub use error::{Error, Result};
 pub use level::Level;

@@ -54,7 +54,7 @@ pub use sequencer::{FriendStep, GroupEdited, GroupSet, Joining, Kept, LinkId, Ma
 pub use session::{PushObserver, Session, SessionOptions, SessionSender, Ticket, TokenSource};
 pub use tls::Tls;
 pub use types::{
-    CompactPlan, Conversation, ConversationPage, Erasure, Group, HistoryPage, HistoryQuery, Member, MemberPage,
-    Membership, Outgoing, PendingNode, Probe, Recalled, Receipt, Record, SealedShard, SendOutcome, Shard, Step, Stored,
-    SweptShard, Tokens, User,
+    BegunErasure, CompactPlan, Conversation, ConversationPage, Erasure, Group, HistoryPage, HistoryQuery, Member,
+    MemberPage, Membership, Outgoing, PendingNode, Probe, Recalled, Receipt, Record, SealedShard, SendOutcome, Shard,
+    Step, Stored, SweptShard, Tokens, User,
 };

@@ -8,8 +8,8 @@ use logstore::id::{ClientMsgId, ConnectionId, ConversationId, SeqId, ShardId, Ti
 use super::connection::{Connection, Reply};
 use super::convert::{all, conversation_bytes, numbers, refusals, request_bytes, send_outcomes};
 use super::{
-    CompactPlan, Conversation, ConversationPage, Erasure, Error, HistoryPage, HistoryQuery, MessageClock, Outgoing,
-    Probe, Refusal, SealedShard, SendOutcome, Shard, SweptShard, Tokens, User,
+    BegunErasure, CompactPlan, Conversation, ConversationPage, Erasure, Error, HistoryPage, HistoryQuery, MessageClock,
+    Outgoing, Probe, Refusal, SealedShard, SendOutcome, Shard, SweptShard, Tokens, User,
 };
 use crate::wire::operation::Operation;
 use crate::wire::{frame, proto};
@@ -311,8 +311,14 @@ impl Connection {
 
     /// Begins to erase a user's messages; answers what is not done yet: [`Connection::list_erasures`] says when it is.
     pub async fn erase_user(&self, name: &str) -> Result<Vec<Erasure>, Error> {
+        Ok(self.begin_erasure(name).await?.pending)
+    }
+
+    /// [`Connection::erase_user`], which also says whether copies of the user's words are erased.
+    pub async fn begin_erasure(&self, name: &str) -> Result<BegunErasure, Error> {
         let body = proto::EraseUser { name: name.into(), user: 0 };
-        all(self.call::<proto::Erasures>(Operation::EraseUser, &body).await?.erasures)
+        let reply = self.call::<proto::Erasures>(Operation::EraseUser, &body).await?;
+        Ok(BegunErasure { pending: all(reply.erasures)?, erases_copies: reply.erases_copies })
     }
 
     /// The erasures that are not done.

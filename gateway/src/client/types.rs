@@ -195,6 +195,16 @@ pub struct Erasure {
     pub pending_nodes: Vec<PendingNode>,
 }
 
+/// An erasure that has begun.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BegunErasure {
+    /// The shards in which it is not done.
+    pub pending: Vec<Erasure>,
+    /// Whether quotes, forwards, nicknames and other copies of the user's words go too. They stay before `skein cluster upgrade`.
+    pub erases_copies: bool,
+}
+
 /// A node that keeps an erasure pending.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

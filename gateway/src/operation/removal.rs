@@ -7,7 +7,7 @@ use fanout::service::ErasureStatus;
 use fanout::{Code, Fault};
 use futures::future::try_join_all;
 use logstore::id::{SeqId, UserId};
-use sequencer::{PendingReplica, Retention};
+use sequencer::{Level, PendingReplica, Retention};
 
 use super::admin::not_sealed;
 use super::conversation::no_such_user;
@@ -58,8 +58,10 @@ pub(super) async fn erase_user(core: &LocalCore, body: Bytes) -> Answer {
         }
         (user, _) => UserId(user),
     };
+    // As of before the erasure: an upgrade that overtakes it may come too late for some shards.
+    let erases_copies = erases_copies(core);
     let pending = core.services().removals.erase(user).await?;
-    Ok(encode(&erasures(core, &pending)))
+    Ok(encode(&proto::Erasures { erases_copies, ..erasures(core, &pending) }))
 }
 
 pub(super) fn list_erasures(core: &LocalCore) -> Answer {
@@ -74,7 +76,11 @@ fn erasures(core: &LocalCore, pending: &[ErasureStatus]) -> proto::Erasures {
         pending_nodes: core.services().removals.replicas_pending(status).into_iter().map(node).collect(),
         ..convert::erasure(status)
     };
-    proto::Erasures { erasures: pending.iter().map(erasure).collect() }
+    proto::Erasures { erasures: pending.iter().map(erasure).collect(), erases_copies: erases_copies(core) }
+}
+
+fn erases_copies(core: &LocalCore) -> bool {
+    core.sequencer().level() >= Level::SECOND
 }
 
 pub(super) async fn sweep(core: &LocalCore, body: Bytes) -> Answer {

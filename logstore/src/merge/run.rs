@@ -31,6 +31,26 @@ pub struct MergeRun<'a> {
     pub pace: &'a mut Pace<'a>,
 }
 
+/// Changes that the caller makes to what a merge writes, after the plan's rules. Logstore itself never looks inside a body or a row.
+///
+/// Replicas hold the same segments only if both functions are pure.
+pub trait MergeEdit {
+    /// What is written of an item. It must keep its place.
+    fn item(&self, item: Item) -> Item {
+        item
+    }
+
+    /// What is written of the newest version of a row. It must keep its key.
+    fn row(&self, row: DeltaRow) -> DeltaRow {
+        row
+    }
+}
+
+/// Changes nothing.
+struct Unedited;
+
+impl MergeEdit for Unedited {}
+
 /// Writes what the plan makes of its inputs. Nothing lists it yet: see [`crate::Manifest::merged`].
 pub fn run(plan: &MergePlan, with: MergeRun<'_>) -> Result<SegmentInfo> {
     run_while(plan, with, &|| true)
@@ -38,15 +58,22 @@ pub fn run(plan: &MergePlan, with: MergeRun<'_>) -> Result<SegmentInfo> {
 
 /// [`run`], given up with [`Error::Cancelled`] once `goes_on` says no; asked for each conversation and row.
 pub fn run_while(plan: &MergePlan, with: MergeRun<'_>, goes_on: &dyn Fn() -> bool) -> Result<SegmentInfo> {
-    make(plan, with, &[], goes_on)
+    run_edited(plan, with, &[], &Unedited, goes_on)
 }
 
 /// [`run`] with more state rows, in the order of keys: they take the place of those of the inputs.
 pub fn run_with_rows(plan: &MergePlan, with: MergeRun<'_>, rows: &[DeltaRow]) -> Result<SegmentInfo> {
-    make(plan, with, rows, &|| true)
+    run_edited(plan, with, rows, &Unedited, &|| true)
 }
 
-fn make(plan: &MergePlan, with: MergeRun<'_>, rows: &[DeltaRow], goes_on: &dyn Fn() -> bool) -> Result<SegmentInfo> {
+/// [`run_with_rows`] and [`run_while`] in one, with the caller's changes.
+pub fn run_edited(
+    plan: &MergePlan,
+    with: MergeRun<'_>,
+    rows: &[DeltaRow],
+    edit: &dyn MergeEdit,
+    goes_on: &dyn Fn() -> bool,
+) -> Result<SegmentInfo> {
     let MergeRun { disk, set, options, pace } = with;
     let inputs = plan.inputs.iter().map(|id| input(set, plan, id)).collect::<Result<Vec<_>>>()?;
     let (Some(first), Some(last)) = (inputs.first(), inputs.last()) else {
@@ -66,8 +93,8 @@ fn make(plan: &MergePlan, with: MergeRun<'_>, rows: &[DeltaRow], goes_on: &dyn F
         pace,
     };
     let mut builder = SegmentBuilder::create(new)?;
-    push_items(&inputs, &plan.rules, &mut builder, goes_on)?;
-    push_delta(&inputs, rows, plan.drops_tombstones, &mut builder, goes_on)?;
+    push_items(&inputs, &plan.rules, edit, &mut builder, goes_on)?;
+    push_delta(&inputs, rows, plan.drops_tombstones, edit, &mut builder, goes_on)?;
     builder.finish()
 }
 
@@ -95,6 +122,7 @@ fn go_on(goes_on: &dyn Fn() -> bool) -> Result<()> {
 fn push_items(
     inputs: &[Arc<Segment>],
     rules: &DropRules,
+    edit: &dyn MergeEdit,
     builder: &mut SegmentBuilder<'_>,
     goes_on: &dyn Fn() -> bool,
 ) -> Result<()> {
@@ -107,7 +135,7 @@ fn push_items(
         go_on(goes_on)?;
         let source = &mut sources[place];
         while let Some(item) = source.next_if(|item| item.as_ref().map_or(true, |item| sort_key(item) == key)) {
-            builder.push(rules.apply(item?))?;
+            builder.push(edit.item(rules.apply(item?)))?;
         }
         turns.extend(turn(place, source)?);
     }
@@ -132,13 +160,14 @@ fn push_delta(
     inputs: &[Arc<Segment>],
     rows: &[DeltaRow],
     drops_tombstones: bool,
+    edit: &dyn MergeEdit,
     builder: &mut SegmentBuilder<'_>,
     goes_on: &dyn Fn() -> bool,
 ) -> Result<()> {
     let sources = inputs.iter().map(|input| Box::new(input.delta_rows()) as Source<'_, DeltaRow>);
     let newest = Box::new(rows.iter().cloned().map(Ok)) as Source<'_, DeltaRow>;
     for row in Newest::new(sources.chain([newest]), |row: &DeltaRow| row.key.clone())? {
-        let row = row?;
+        let row = edit.row(row?);
         go_on(goes_on)?;
         if row.value.is_some() || !drops_tombstones {
             builder.push_delta(&row)?;

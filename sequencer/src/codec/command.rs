@@ -5,7 +5,7 @@ use logstore::id::{ConversationId, SegmentOrdinal, SeqId, UserId};
 use super::field::{Fields, Sink};
 use super::{
     COMMAND_HEAD_LEN, CommandHead, Malformed, account, bot, changes, effect, group, import, media, members, people,
-    personal, push_token, removal, shard,
+    personal, push_token, redaction, removal, shard,
 };
 use crate::{Command, GroupChange};
 
@@ -37,6 +37,7 @@ const ERASED: u8 = 23;
 const RETAIN: u8 = 24;
 /// A `Merge` that drops.
 const DROP: u8 = 25;
+const REDACT: u8 = 26;
 const GROUP_EDIT: u8 = 50;
 /// A `GroupChange` that says how many members there may be.
 const GROUP_CHANGE_WITHIN: u8 = 51;
@@ -78,6 +79,7 @@ pub(super) fn kind_of(command: &Command) -> u8 {
         Command::Recall(_) => RECALL,
         Command::Erase { .. } => ERASE,
         Command::Erased { .. } => ERASED,
+        Command::Redact(_) => REDACT,
         Command::Retain { .. } => RETAIN,
         Command::Import(step) => import::kind_of(step),
         Command::People(people) => people::kind_of(people),
@@ -131,6 +133,7 @@ pub(super) fn put_fields(out: &mut impl Sink, command: &Command) {
         }
         Command::Tell { name, value } => shard::put_tell(out, name, value.as_ref()),
         Command::Recall(recall) => removal::put_recall(out, recall),
+        Command::Redact(step) => redaction::put(out, step),
         Command::Erase { user } => out.u64(user.0),
         Command::Erased { user, upto } => removal::put_erased(out, *user, *upto),
         Command::Retain { conversation, retention } => {
@@ -188,6 +191,7 @@ fn read_kind(head: &CommandHead, f: &mut Fields<'_>) -> Result<Command, Malforme
         RECALL => Command::Recall(removal::read_recall(f)?),
         ERASE => Command::Erase { user: UserId(f.u64()?) },
         ERASED => removal::read_erased(f)?,
+        REDACT => Command::Redact(Box::new(redaction::read(f)?)),
         RETAIN => removal::read_retain(f)?,
         GROUP_EDIT | GROUP_EDIT_TOLD => {
             Command::GroupEdit(Box::new(group::read_group_edit(f, head.kind == GROUP_EDIT_TOLD)?))

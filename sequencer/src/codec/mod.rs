@@ -38,6 +38,7 @@ mod people;
 mod personal;
 pub(crate) mod proposals;
 mod push_token;
+mod redaction;
 mod removal;
 mod shard;
 mod state_key;

@@ -27,6 +27,7 @@
 //!        21 media          media u64
 //!        22 uploads        user u64
 //!        33 lifetimes      conversation u128
+//!        34 redacted       see `redaction.rs`
 //! ```
 //!
 //! What always holds: keys sort as bytes exactly as they sort as [`Key`]s, so that a conversation's members lie side by
@@ -35,8 +36,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use logstore::id::{ConversationId, MediaId, SeqId, ShardId, UserId};
 
-use super::Malformed;
 use super::field::Fields;
+use super::{Malformed, redaction};
 use crate::state::Key;
 
 const CONVERSATION: u8 = 1;
@@ -61,6 +62,7 @@ const FOLLOWERS: u8 = 19;
 const MEDIA: u8 = 21;
 const UPLOADS: u8 = 22;
 const LIFETIMES: u8 = 33;
+pub(super) const REDACTED: u8 = 34;
 
 /// Bytes of every key but a name's, at most.
 const KEY_LEN: usize = 1 + 2 + 16 + 8;
@@ -159,6 +161,10 @@ impl Key {
                 out.put_u8(UPLOADS);
                 out.put_u64(user.0);
             }
+            Key::Redacted(note) => {
+                out.put_u8(REDACTED);
+                redaction::put_note_key(&mut out, note);
+            }
             Key::Lifetimes(conversation) => {
                 out.put_u8(LIFETIMES);
                 out.put_u128(conversation.0);
@@ -180,6 +186,11 @@ impl Key {
     /// Between which keys the notes of lifetimes are.
     pub(crate) fn notes_of_lifetimes() -> [Bytes; 2] {
         [LIFETIMES, LIFETIMES + 1].map(|table| Bytes::copy_from_slice(&[table]))
+    }
+
+    /// Between which keys the notes of redactions are.
+    pub(crate) fn notes_of_redactions() -> [Bytes; 2] {
+        [REDACTED, REDACTED + 1].map(|table| Bytes::copy_from_slice(&[table]))
     }
 
     /// The inverse of [`Key::encode`].
@@ -213,6 +224,7 @@ impl Key {
             MEDIA => Key::Media(f.array("a media").map(|bytes| MediaId(u64::from_be_bytes(bytes)))?),
             UPLOADS => Key::Uploads(user(&mut f)?),
             LIFETIMES => Key::Lifetimes(conversation(&mut f)?),
+            REDACTED => Key::Redacted(Box::new(redaction::read_note_key(&mut f)?)),
             _ => return Err(Malformed { offset: 0, what: "a table this version knows" }),
         };
         f.finish()?;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use logstore::Lifetime;
-use logstore::id::SeqId;
+use logstore::id::{LogIndex, SeqId};
 
 use super::Malformed;
 use super::effect::{EFFECT_LEN_MIN, put_effect, read_effect};
@@ -209,6 +209,7 @@ impl Row {
             Row::Media(row) => row.encode(),
             Row::Uploads(row) => row.encode(),
             Row::Lifetimes(lifetimes) => put_lifetimes_note(lifetimes),
+            Row::Redacted(index) => value(VERSION, |out| out.u64(index.0)),
         }
     }
 
@@ -246,7 +247,8 @@ impl Row {
             Key::Recalled(..) if version == VERSION => Row::Recalled,
             Key::Place(..) if version == VERSION => Row::Place,
             Key::Lifetimes(_) if version == VERSION => Row::Lifetimes(read_lifetimes(&mut f)?),
-            Key::Trimmed(..) | Key::Recalled(..) | Key::Place(..) | Key::Lifetimes(_) => {
+            Key::Redacted(_) if version == VERSION => Row::Redacted(LogIndex(f.u64()?)),
+            Key::Trimmed(..) | Key::Recalled(..) | Key::Place(..) | Key::Lifetimes(_) | Key::Redacted(_) => {
                 return f.fail("a row of version 1");
             }
             Key::Figures => Row::Figures(StateRow::decode(version, &mut f)?),

@@ -63,7 +63,7 @@ pub(crate) use opening::Others;
 pub(crate) use plan::even_table;
 pub use proposer::Pause;
 pub(crate) use replicas::Replicas;
-pub(crate) use sealing::{CleanShards, ReplayedShard, WithoutMerges, install_segments};
+pub(crate) use sealing::{CleanShards, ReplayedShard, WithoutMerges, any_kept, install_segments};
 pub use sealing::{PendingReason, PendingReplica};
 pub use startup::Startup;
 pub use survey::Survey;

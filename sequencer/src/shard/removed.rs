@@ -8,14 +8,17 @@ use bytes::Bytes;
 use logstore::id::{ConversationId, TimeMs};
 use logstore::{BodyPlace, Lifetime, RecordHead};
 
-use crate::Result;
+use crate::redaction::without_copies;
 use crate::shard::{Record, Shard};
 use crate::state::{Erasures, Look, Upkeep, changed_by};
+use crate::{Level, Result};
 
 /// What was removed of one conversation.
 pub(super) struct Removed {
     upkeep: Option<Arc<Upkeep>>,
     erasures: Erasures,
+    /// Whether an erasure is under way that also removes copies.
+    hides_copies: bool,
     now: TimeMs,
 }
 
@@ -23,7 +26,8 @@ impl Removed {
     /// What a state says at a time.
     pub(super) fn of(state: &Look<'_>, conversation: ConversationId, now: TimeMs) -> Removed {
         let upkeep = state.conversation(conversation).and_then(|row| row.upkeep.clone());
-        Removed { upkeep, erasures: state.erasures().clone(), now }
+        let hides_copies = state.level() >= Level::SECOND && !state.erasures().list().is_empty();
+        Removed { upkeep, erasures: state.erasures().clone(), hides_copies, now }
     }
 
     /// A record as a reader may see it.
@@ -38,7 +42,9 @@ impl Removed {
             head.body = BodyPlace::Removed;
             return Record { head, body: Bytes::new() };
         }
-        Record { head, body }
+        let is_erased = |user| self.erasures.has_removed(user, head.index);
+        let left = self.hides_copies.then(|| without_copies(head.kind, head.sender, &body, is_erased));
+        Record { head, body: left.flatten().unwrap_or(body) }
     }
 
     /// When a record disappears; 0: never. What changes a message lasts as long as that one does.

@@ -146,6 +146,7 @@ impl ShardState {
             Command::CountReactions(count) => self.count_reactions(&count, offset, out),
             Command::Erase { user } => self.erase(user, out.index),
             Command::Erased { user, upto } => Ok(self.erased(user, upto)),
+            Command::Redact(step) => Ok(self.redact(*step, out.index)),
             Command::Retain { conversation, retention } => self.retain(conversation, retention),
             Command::Import(step) => self.import(*step, offset, out),
             Command::People(people) => self.people(*people, out),

@@ -12,10 +12,11 @@ use logstore::id::{ConversationId, LogIndex, MediaId, SeqId, ShardId, TimeMs, Us
 use super::index::Layer;
 use super::{
     ChangesRow, ConversationRow, ErasedRow, Facts, Figures, Followers, InboxRow, Key, MediaRow, MemberRow, NameRow,
-    OutboxHead, OutboxRow, PushTokensRow, ReactorsRow, RelationRow, ShardRow, ShardState, UploadsRow, UserRow,
+    OutboxHead, OutboxRow, PushTokensRow, ReactorsRow, RedactionNotes, RelationRow, ShardRow, ShardState, UploadsRow,
+    UserRow,
 };
 use crate::codec::{StateRow, put_lifetimes_note, put_outbox_page, put_place, put_recalled, put_trimmed};
-use crate::store::Sharded;
+use crate::store::{Row, Sharded};
 
 /// Frozen generations that are kept whole though nobody asked for them.
 const KEPT_UNASKED: u64 = 1;
@@ -29,6 +30,7 @@ pub(super) struct AtSeal {
     figures: Figures,
     facts: Facts,
     followers: Option<Followers>,
+    redactions: RedactionNotes,
 }
 
 /// The rows of one frozen generation. Holding it keeps them in memory: drop it when its segment is published.
@@ -95,7 +97,12 @@ impl FrozenGeneration {
         let woken = tokens.chain(followers);
         let lifetimes = lazily(|| self.lifetimes());
         let files = media.chain(uploads);
-        ids.chain(heads).chain(pages).chain(own).chain(changed).chain(woken).chain(files).chain(lifetimes)
+        let redactions = self.at.redactions.iter();
+        let redactions = redactions.map(|(note, index)| {
+            (Key::Redacted(Box::new(note.clone())).encode(), Some(Row::Redacted(*index).encode()))
+        });
+        let notes = lifetimes.chain(redactions);
+        ids.chain(heads).chain(pages).chain(own).chain(changed).chain(woken).chain(files).chain(notes)
     }
 
     fn places(&self) -> impl Iterator<Item = (Bytes, Option<Bytes>)> + '_ {
@@ -215,7 +222,8 @@ impl ShardState {
         let heads = self.outboxes.written().filter_map(|(to, _, before)| Some((*to, before?.head())));
         let (row, figures, facts) = (self.shard_row(), self.figures, self.facts.clone());
         let followers = self.followers.clone();
-        let at = AtSeal { outboxes_before: heads.collect(), row, figures, facts, followers };
+        let redactions = std::mem::take(&mut self.redactions);
+        let at = AtSeal { outboxes_before: heads.collect(), row, figures, facts, followers, redactions };
         self.at_seals.push_back(Arc::new(at));
         while self.at_seals.len() > self.frozen_kept() {
             self.at_seals.pop_front();

@@ -6,8 +6,8 @@
 use logstore::id::{Bucket, ConversationId, ConversationName, MediaId, SeqId, ShardId, UserId};
 
 use super::index::direct_users;
-use super::{ChangesRow, PushTokensRow, Reactor, ReactorsRow, claimed};
-use crate::{Command, Effect, Follow, Import, MediaStep, People};
+use super::{ChangesRow, PushTokensRow, Reactor, ReactorsRow, Redacted, claimed};
+use crate::{Command, Effect, Follow, Import, MediaStep, People, Redaction};
 
 /// Names one row of state.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -58,6 +58,8 @@ pub enum Key {
     Uploads(UserId),
     /// A note of how long the messages of a conversation last.
     Lifetimes(ConversationId),
+    /// A note that a copy of an erased user's words is to be dropped.
+    Redacted(Box<Redacted>),
 }
 
 impl Key {
@@ -78,7 +80,7 @@ impl Key {
 
     /// Whether it is that of a note for merges, which no state is made of.
     pub fn is_note(&self) -> bool {
-        matches!(self, Key::Trimmed(..) | Key::Recalled(..) | Key::Erased(_) | Key::Lifetimes(_))
+        matches!(self, Key::Trimmed(..) | Key::Recalled(..) | Key::Erased(_) | Key::Lifetimes(_) | Key::Redacted(_))
     }
 }
 
@@ -161,6 +163,7 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
                 _ => {}
             }
         }
+        Command::Redact(step) => keys_of_redaction(step, touch),
         Command::Bot(step) => keys_of_person(step.home(), &[], touch),
         Command::Follow(Follow::Woken(woken)) => {
             woken.iter().for_each(|one| touch(Key::Member(one.conversation, one.user)));
@@ -191,6 +194,17 @@ fn keys_of_change(conversation: ConversationId, actor: UserId, seq: SeqId, touch
     [Key::Conversation(conversation), Key::Member(conversation, actor), Key::changes(conversation, seq)]
         .into_iter()
         .for_each(touch);
+}
+
+fn keys_of_redaction(step: &Redaction, touch: &mut impl FnMut(Key)) {
+    let Redaction::Row { key, .. } = step else { return };
+    match key {
+        Key::OutboxPage(to, _) => touch(Key::Outbox(*to)),
+        Key::Reactors(conversation, seq, _) => {
+            [key.clone(), Key::changes(*conversation, *seq)].into_iter().for_each(touch)
+        }
+        _ => touch(key.clone()),
+    }
 }
 
 fn keys_of_people(people: &People, touch: &mut impl FnMut(Key)) {

@@ -77,7 +77,7 @@ impl ShardState {
             Key::Uploads(user) => self.uploads.near(user).is_some(),
             Key::Outbox(_) | Key::OutboxPage(..) | Key::Inbox(_) | Key::Shard | Key::Place(..) | Key::Figures => true,
             Key::Trimmed(..) | Key::Recalled(..) | Key::Erased(_) | Key::Facts | Key::Followers => true,
-            Key::Lifetimes(_) => true,
+            Key::Lifetimes(_) | Key::Redacted(_) => true,
             Key::Changes(conversation, page) => self.changes.near(&(*conversation, *page)).is_some(),
             Key::Reactors(conversation, seq, part) => self.reactors.near(&(*conversation, *seq, *part)).is_some(),
         };
@@ -119,7 +119,7 @@ impl ShardState {
                 None,
             ) => {}
             (Key::Trimmed(..) | Key::Recalled(..) | Key::Erased(_) | Key::Facts | Key::Followers, None) => {}
-            (Key::Lifetimes(_), None) => {}
+            (Key::Lifetimes(_) | Key::Redacted(_), None) => {}
             (key, Some(row)) => panic!("{row:?} is not a row of {key:?}"),
         }
     }
@@ -139,7 +139,7 @@ impl ShardState {
             Key::Uploads(user) => self.uploads.unload(user),
             Key::Outbox(_) | Key::OutboxPage(..) | Key::Inbox(_) | Key::Shard | Key::Place(..) | Key::Figures => {}
             Key::Trimmed(..) | Key::Recalled(..) | Key::Erased(_) | Key::Facts | Key::Followers => {}
-            Key::Lifetimes(_) => {}
+            Key::Lifetimes(_) | Key::Redacted(_) => {}
         }
     }
 

@@ -16,6 +16,7 @@
 //! | `push_token` | by what a user's devices are woken |
 //! | `follower` | how far those are that follow the log from outside |
 //! | `media` | what was uploaded, and which messages refer to it |
+//! | `redaction` | what an erasure clears of rows, and the notes that it leaves for merges |
 //! | `effect` | outbox and inbox: each effect once, in order |
 //! | `unfinished` | what takes many commands, and is not done |
 //! | `dedup` | which ids have been accepted |
@@ -72,6 +73,7 @@ mod personal;
 mod pins;
 mod push_token;
 mod rebuild;
+mod redaction;
 mod relation;
 mod removal;
 mod send;
@@ -124,6 +126,9 @@ pub use personal::PersonalRow;
 pub use pins::Pin;
 pub use push_token::{PushToken, PushTokensRow};
 pub use rebuild::{Rebuild, WindowPart};
+pub use redaction::Redacted;
+use redaction::RedactionNotes;
+pub(crate) use redaction::{greeting_author, rows_without_words};
 pub use relation::{Peer, RelationRow};
 pub use removal::{RecallBody, Trimmed};
 pub use settings::{GroupSettings, Pending, Silenced};
@@ -157,6 +162,8 @@ pub struct ShardState {
     facts: Facts,
     /// None: nobody ever followed, and nothing is sealed.
     followers: Option<Followers>,
+    /// Left since the last Seal.
+    redactions: RedactionNotes,
     unsealed_bytes: u64,
     /// Of each frozen generation that is kept whole, oldest first.
     at_seals: VecDeque<Arc<AtSeal>>,
@@ -205,6 +212,7 @@ impl ShardState {
             figures: Figures::default(),
             facts: Facts::default(),
             followers: None,
+            redactions: RedactionNotes::new(),
             unsealed_bytes: 0,
             at_seals: VecDeque::new(),
             kept_from: u64::MAX,

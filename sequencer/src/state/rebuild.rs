@@ -137,7 +137,7 @@ impl Rebuild {
             Key::OutboxPage(to, page) => self.pages.contains_key(&(*to, *page)),
             Key::Inbox(from) => self.state.inboxes.near(from).is_some(),
             Key::Shard => self.shard_row.is_some(),
-            Key::Trimmed(..) | Key::Recalled(..) | Key::Erased(_) | Key::Lifetimes(_) => true,
+            Key::Trimmed(..) | Key::Recalled(..) | Key::Erased(_) | Key::Lifetimes(_) | Key::Redacted(_) => true,
             Key::Place(..) => true,
             Key::Figures => self.figures.is_some(),
             Key::Facts => self.facts.is_some(),

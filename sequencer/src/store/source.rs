@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 use logstore::Lifetime;
-use logstore::id::SeqId;
+use logstore::id::{LogIndex, SeqId};
 
 use super::Weigh;
 use crate::Effect;
@@ -117,6 +117,8 @@ pub enum Row {
     Uploads(UploadsRow),
     /// Of `Key::Lifetimes`.
     Lifetimes(Vec<Lifetime>),
+    /// Of `Key::Redacted`: the entry that left the note.
+    Redacted(LogIndex),
 }
 
 impl Row {
@@ -134,7 +136,7 @@ impl Row {
             Row::Followers(row) => row.0.len() * Followers::NAME_BYTES_MAX,
             Row::Changes(row) => row.heap_bytes(),
             Row::Reactors(row) => row.heap_bytes(),
-            Row::Trimmed(_) | Row::Recalled | Row::Erased(_) => 0,
+            Row::Trimmed(_) | Row::Recalled | Row::Erased(_) | Row::Redacted(_) => 0,
             Row::Media(row) => row.heap_bytes(),
             Row::Uploads(row) => row.heap_bytes(),
             Row::Lifetimes(lifetimes) => size_of_val(&lifetimes[..]),

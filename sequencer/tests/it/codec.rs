@@ -452,6 +452,7 @@ fn command() -> impl Strategy<Value = Command> {
             }
         ),
         1 => user().prop_map(|user| Command::Erase { user }),
+        1 => redaction().prop_map(|step| Command::Redact(Box::new(step))),
         1 => ("[a-z]{1,9}", proptest::option::of("[a-z]{0,9}")).prop_map(|(name, value)| Command::Tell { name, value }),
         1 => (user(), any::<u64>()).prop_map(|(user, upto)| Command::Erased { user, upto: LogIndex(upto) }),
         1 => (conversation(), prop::option::of(any::<[u64; 2]>())).prop_map(|(conversation, retention)| {
@@ -633,4 +634,22 @@ fn the_first_bytes_of_the_format_are_these() {
     expected.extend(b"hi");
     expected.extend([12, 0, 0, 0, 0, 0, 0, 0]);
     assert_eq!(payload, expected);
+}
+
+fn redaction() -> impl Strategy<Value = sequencer::Redaction> {
+    use sequencer::Redaction::{Record, Row, Searched};
+    use sequencer::state::Key;
+    prop_oneof![
+        (conversation(), any::<[u64; 2]>()).prop_map(|(conversation, [seq, part])| Record {
+            conversation,
+            seq: SeqId(seq),
+            part
+        }),
+        (conversation(), user(), any::<Vec<u64>>()).prop_map(|(of, user, texts)| Row {
+            user,
+            key: Key::Member(of, user),
+            texts
+        }),
+        (user(), any::<u64>()).prop_map(|(user, upto)| Searched { user, upto: LogIndex(upto) }),
+    ]
 }

@@ -20,6 +20,7 @@ mod shard_merging;
 mod shard_merging_crash;
 mod shard_outbox;
 mod shard_pipeline;
+mod shard_redacting;
 mod shard_sealing;
 mod shard_sealing_crash;
 mod shard_send;

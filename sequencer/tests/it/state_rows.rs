@@ -15,9 +15,9 @@ use sequencer::state::{
     Begun, Changed, ChangesRow, Contact, ConversationRow, DirectRow, EndedGeneration, ErasedRow, Erasure, Erasures,
     Facts, Figures, Floor, Follower, Followers, Friendship, GroupRow, GroupSettings, Importing, InGroup, InboxRow,
     Interval, JoinLink, Key, Layout, MediaRow, MemberRow, MergedSpan, NameRow, OutboxHead, OwnRow, Peer, Pending,
-    Person, PersonalRow, Pin, Profile, PushToken, PushTokensRow, Reaction, Reactor, ReactorsRow, Recalled, RelationRow,
-    Role, SessionRow, ShardRow, Silenced, Standing, Trimmed, Unfinished, Upkeep, UploadsRow, UserRow, WhoMayWrite,
-    WhoSees,
+    Person, PersonalRow, Pin, Profile, PushToken, PushTokensRow, Reaction, Reactor, ReactorsRow, Recalled, Redacted,
+    RelationRow, Role, SessionRow, ShardRow, Silenced, Standing, Trimmed, Unfinished, Upkeep, UploadsRow, UserRow,
+    WhoMayWrite, WhoSees,
 };
 use sequencer::store::Row;
 use sequencer::{AccountSeed, Effect, ImportId, Joining, LinkId, Marks, MediaAbout, MessageName, Retention, Token};
@@ -65,6 +65,7 @@ fn key() -> impl Strategy<Value = Key> {
         id().prop_map(|media| Key::Media(MediaId(media))),
         user().prop_map(Key::Uploads),
         conversation().prop_map(Key::Lifetimes),
+        redacted().prop_map(|note| Key::Redacted(Box::new(note))),
     ]
 }
 
@@ -629,4 +630,13 @@ fn a_group_that_says_more_is_written_behind_what_older_versions_know() {
     part.extend([0; 4 + 8 + 4 + 4]);
     part.push(0);
     assert_eq!(says_more[plain.len()..], part);
+}
+
+fn redacted() -> impl Strategy<Value = Redacted> {
+    prop_oneof![
+        (conversation(), id(), id()).prop_map(|(of, seq, part)| Redacted::Record(of, SeqId(seq), part)),
+        (conversation(), user()).prop_map(|(of, user)| Redacted::Row(Key::Member(of, user))),
+        user().prop_map(|user| Redacted::Row(Key::User(user))),
+        (user(), id()).prop_map(|(user, upto)| Redacted::Searched(user, LogIndex(upto))),
+    ]
 }

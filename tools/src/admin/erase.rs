@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use gateway::client::{Connection, Erasure};
+use gateway::client::{BegunErasure, Connection, Erasure};
 use serde::Serialize;
 
 use super::{AdminArgs, connect};
@@ -16,6 +16,10 @@ use crate::user::log_time;
 const LOOK: Duration = Duration::from_millis(500);
 /// The one reason for a pending node that passes without the operator.
 const CLEANING: &str = "cleaning";
+/// What an erasure at format level 1 leaves.
+const COPIES_REMAIN: &str = "only the user's own messages are erased at this format level. Quotes and forwards of them, and the \
+    user's nicknames, reactions, announcements, drafts, profile, friend request greetings and file names remain. To erase these too, \
+    run `skein cluster upgrade` and erase the user again";
 
 /// Arguments of `erase`.
 #[derive(Args)]
@@ -77,15 +81,19 @@ struct DoneRow {
     shards_pending: usize,
     took_ms: u64,
     nodes_pending: Vec<NodeRow>,
+    /// Whether copies of the user's words stay until the cluster is upgraded and the user is erased again.
+    copies_remain: bool,
 }
 
 impl Row for DoneRow {
-    const COLUMNS: &'static [&'static str] = &["user", "out of files", "shards pending", "took ms", "nodes pending"];
+    const COLUMNS: &'static [&'static str] =
+        &["user", "out of files", "shards pending", "took ms", "nodes pending", "copies"];
 
     fn cells(&self) -> Vec<String> {
         let done = if self.done { "yes" } else { "no" };
         let (shards, took_ms) = (self.shards_pending.to_string(), self.took_ms.to_string());
-        vec![self.user.clone(), done.into(), shards, took_ms, named(&self.nodes_pending)]
+        let copies = if self.copies_remain { "remain until upgrade" } else { "included" };
+        vec![self.user.clone(), done.into(), shards, took_ms, named(&self.nodes_pending), copies.into()]
     }
 }
 
@@ -97,13 +105,23 @@ pub async fn run(args: EraseArgs, globals: &Globals, printer: &mut Printer) -> R
         return printer.list(&pending.iter().map(row).collect::<Vec<_>>());
     };
     let began = Instant::now();
-    let mut pending = connection.erase_user(&name).await?;
+    let BegunErasure { mut pending, erases_copies, .. } = connection.begin_erasure(&name).await?;
+    if !erases_copies {
+        eprintln!("skein: {COPIES_REMAIN}");
+    }
     if !args.no_wait {
         pending = wait(&connection, pending, began + args.timeout).await?;
     }
     let (done, shards_pending) = (pending.is_empty(), pending.len());
     let took_ms = began.elapsed().as_millis() as u64;
-    printer.list(&[DoneRow { user: name, done, shards_pending, took_ms, nodes_pending: nodes_of(&pending) }])?;
+    printer.list(&[DoneRow {
+        user: name,
+        done,
+        shards_pending,
+        took_ms,
+        nodes_pending: nodes_of(&pending),
+        copies_remain: !erases_copies,
+    }])?;
     if done || args.no_wait {
         return Ok(());
     }

@@ -16,6 +16,7 @@ use sequencer::store::Row;
 
 use crate::jsonl::line::Line;
 use crate::jsonl::read::Lines;
+use crate::jsonl::removed::drop_copies;
 use crate::jsonl::verify::Verified;
 
 /// Of each user until when messages were erased.
@@ -43,10 +44,15 @@ pub fn records(
     }
 }
 
-/// A record without its body, if that was erased.
+/// A record without its body, if that was erased, and without its copies of what was.
 pub fn without_erased(mut record: SealedRecord, erased: &Erased) -> SealedRecord {
-    if erased.get(&record.sender).is_some_and(|asked| record.time <= *asked) && !record.kind.is_made() {
+    let time = record.time;
+    let is_erased = |user| erased.get(&user).is_some_and(|asked| time <= *asked);
+    if is_erased(record.sender) && !record.kind.is_made() {
         record.body = SealedBody::Removed;
+    }
+    if !erased.is_empty() {
+        drop_copies(&mut record, is_erased);
     }
     record
 }

@@ -16,7 +16,7 @@ pub mod line;
 mod member;
 pub mod read;
 pub mod record;
-mod removed;
+pub mod removed;
 mod settings;
 pub mod value;
 pub mod verify;

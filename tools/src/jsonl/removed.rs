@@ -6,8 +6,10 @@
 use std::sync::Arc;
 
 use hashbrown::HashMap;
-use logstore::id::{ConversationId, SeqId};
-use logstore::segment::{Item, SealedBody, TrimmedRange};
+use logstore::id::{ConversationId, SeqId, UserId};
+use logstore::segment::{Item, SealedBody, SealedRecord, TrimmedRange};
+use sequencer::Level;
+use sequencer::redaction::without_copies;
 use sequencer::state::{OwnRow, Upkeep, changed_by};
 
 use super::expired::Expired;
@@ -50,21 +52,30 @@ impl Removed {
             return Item::Trimmed(record.trimmed());
         }
         let bucket = record.conversation.bucket();
-        let erased = || {
-            let shard = self.erasing.iter().find(|own| own.owns(bucket));
-            shard.is_some_and(|own| own.erasures.has_removed(record.sender, record.index))
-        };
+        let (shard, index) = (self.erasing.iter().find(|own| own.owns(bucket)), record.index);
+        let is_erased = |user| shard.is_some_and(|own| own.erasures.has_removed(user, index));
         let is_gone = |seq| upkeep.is_some_and(|upkeep| upkeep.has_removed(seq));
         // What was edited into a message goes with it.
         let changes_removed =
             || changed_by(record.kind, record.body.kept().map_or(&[], |body| body)).is_some_and(is_gone);
-        if is_gone(record.seq) || (!record.kind.is_made() && erased()) || changes_removed() {
+        if is_gone(record.seq) || (!record.kind.is_made() && is_erased(record.sender)) || changes_removed() {
             record.body = SealedBody::Removed;
+        }
+        if shard.is_some_and(|own| own.level >= Level::SECOND) {
+            drop_copies(&mut record, is_erased);
         }
         if let Some(upkeep) = upkeep.filter(|upkeep| !upkeep.lifetimes.is_empty()) {
             self.expired.hide(&upkeep.lifetimes, &mut record);
         }
         Item::Record(record)
+    }
+}
+
+/// Drops the quotes, forwarded messages and texts of group edits that a record attributes to erased users.
+pub fn drop_copies(record: &mut SealedRecord, is_erased: impl Fn(UserId) -> bool) {
+    let left = record.body.kept().and_then(|body| without_copies(record.kind, record.sender, body, is_erased));
+    if let Some(body) = left {
+        record.body = SealedBody::Kept(body);
     }
 }
 

@@ -14,6 +14,7 @@ mod call;
 mod cluster_backup;
 mod dev_cluster;
 mod erasure_cluster;
+mod erasure_places;
 mod export;
 mod external;
 mod first_format;

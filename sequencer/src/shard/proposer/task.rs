@@ -418,8 +418,8 @@ impl ProposerTask {
 
 /// What shards ask of each other, and what frees room, is never refused for want of room.
 fn is_of_client(command: &Command) -> bool {
-    use Command::{AckEffects, Effects, Erase, Erased, Init, Merge, Probe, Seal, Trim};
-    let frees_room = matches!(command, Erase { .. } | Erased { .. } | Merge { .. } | Seal | Trim { .. });
+    use Command::{AckEffects, Effects, Erase, Erased, Init, Merge, Probe, Redact, Seal, Trim};
+    let frees_room = matches!(command, Erase { .. } | Erased { .. } | Merge { .. } | Redact(_) | Seal | Trim { .. });
     !frees_room && !matches!(command, AckEffects { .. } | Effects { .. } | Init { .. } | Command::Level(_) | Probe)
 }
 

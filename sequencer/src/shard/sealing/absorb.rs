@@ -62,7 +62,7 @@ fn open(disk: &Arc<dyn Disk>, shard: ShardId, memory_bytes: usize) -> Result<Sta
 }
 
 /// Removes the file of a store that is not believed. Whoever still has it open writes to a file without a name.
-fn remove(disk: &Arc<dyn Disk>, shard: ShardId) -> Result<()> {
+pub(super) fn remove(disk: &Arc<dyn Disk>, shard: ShardId) -> Result<()> {
     let path = StateCache::path(shard);
     match disk.remove(&path) {
         Err(source) if source.kind() != ErrorKind::NotFound => {

@@ -103,7 +103,7 @@ pub(crate) fn waiting(
     layout: &Layout,
     open: &[Erasure],
     of_user: &dyn Fn(UserId) -> Result<Vec<ConversationId>>,
-) -> Result<Vec<Waiting>> {
+) -> Result<BTreeMap<SegmentOrdinal, Waiting>> {
     let mut found = BTreeMap::<SegmentOrdinal, Waiting>::new();
     let mut users = BTreeMap::new();
     for noted in set.segments() {
@@ -136,7 +136,7 @@ pub(crate) fn waiting(
     }
     add_signals(set, open, &mut found)?;
     lifetimes::add_waiting(set, layout, &mut found)?;
-    Ok(found.into_values().collect())
+    Ok(found)
 }
 
 /// Adds the segments that hold signals of erased users. These lie in the system logs of others, where the sender has no row.
@@ -196,7 +196,7 @@ fn is_held(segment: &Segment, note: Note, users: &BTreeMap<UserId, Vec<Conversat
 }
 
 /// Whether any record of a conversation in a range has its body, among those asked about.
-pub(super) fn any_kept(
+pub(crate) fn any_kept(
     segment: &Segment,
     conversation: ConversationId,
     (first, last): (SeqId, SeqId),

@@ -17,7 +17,7 @@ use logstore::merge::{DropRules, MergePlan, MergeRun};
 use logstore::segment::{BuildOptions, SegmentInfo};
 use logstore::{Manifest, SegmentSet};
 
-use super::drops;
+use super::{drops, redactions};
 use crate::state::{Layout, MergedSpan};
 use crate::{Error, Result};
 
@@ -76,12 +76,12 @@ pub(super) fn plan(set: &SegmentSet, span: &MergedSpan) -> Result<MergePlan> {
 pub(super) fn make(
     disk: &Arc<dyn Disk>,
     set: &SegmentSet,
-    plan: &MergePlan,
+    (plan, span): (&MergePlan, &MergedSpan),
     pace: &mut dyn FnMut(u64),
     goes_on: &dyn Fn() -> bool,
 ) -> Result<SegmentInfo> {
     let options = BuildOptions::default();
     let mut pace = |bytes| pace(bytes);
     let with = MergeRun { disk, set, options: &options, pace: &mut pace };
-    Ok(logstore::merge::run_while(plan, with, goes_on)?)
+    Ok(logstore::merge::run_edited(plan, with, &[], &redactions::rules(set, span)?, goes_on)?)
 }

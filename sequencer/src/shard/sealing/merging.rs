@@ -146,7 +146,7 @@ impl Work {
         let mut pace = |bytes| spend(turn, pacer, bytes);
         let plan = merge::plan(&set, span)?;
         tracing::debug!(%plan, "begun");
-        let info = merge::make(journal.disk(), &set, &plan, &mut pace, &|| goes_on(core))?;
+        let info = merge::make(journal.disk(), &set, (&plan, span), &mut pace, &|| goes_on(core))?;
         metrics::counter!("skein_merged_bytes_total").increment(info.file_bytes);
         publish(core, journal, |set| set.manifest().merged_by(info, span.asked_at))
     }

@@ -32,6 +32,9 @@ mod merge;
 mod merge_trigger;
 mod merging;
 mod pace;
+#[cfg(test)]
+mod redaction_tests;
+mod redactions;
 mod replay;
 #[cfg(test)]
 mod replica;
@@ -60,6 +63,7 @@ use crate::Error;
 use crate::raft::checkpoint::Checkpoint;
 
 pub(crate) use around::{Around, restore_around};
+pub(crate) use drops::any_kept;
 pub(crate) use erasing::{CleanShards, run as see_erasures_through};
 pub use erasing::{PendingReason, PendingReplica};
 pub(crate) use installing::{WithoutMerges, install_segments};

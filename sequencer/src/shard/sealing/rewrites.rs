@@ -11,7 +11,7 @@ use logstore::SegmentSet;
 use logstore::id::{LogIndex, SegmentOrdinal, TimeMs};
 
 use super::drops::{self, Waiting};
-use super::{erasing, merge};
+use super::{erasing, merge, redactions};
 use crate::runtime;
 use crate::shard::Shard;
 use crate::shard::core::ShardCore;
@@ -97,7 +97,11 @@ fn waiting_in(core: &ShardCore, set: &SegmentSet, layout: &Layout) -> Result<Vec
     let of_user = |user| {
         core.look_here(|state| state.conversations_of(user).into_iter().map(|(conversation, _)| conversation).collect())
     };
-    drops::waiting(set, layout, &erasing::open_erasures(core), &of_user)
+    let mut waiting = drops::waiting(set, layout, &erasing::open_erasures(core), &of_user)?;
+    if !core.read().0.erasures().list().is_empty() {
+        redactions::add_waiting(set, layout, core.sealing().erasure().clean_upto(), &mut waiting)?;
+    }
+    Ok(waiting.into_values().collect())
 }
 
 /// Whether there are plans that are not carried out.

@@ -1,18 +1,19 @@
 //! Cleans this node's own files of what erasures have removed. Leaders and followers do the same.
 //!
 //! Invariant: a replica counts as clean only after each step was seen to be over: no listed segment holds an erased body, no
-//! unlisted file of that time is left, and every journal file of that time has been zeroed.
+//! unlisted file or state store of that time is left, and every journal file of that time has been zeroed.
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::sync::Arc;
 
-use logstore::id::LogIndex;
 use logstore::segment::shard_dir;
 use logstore::{Journal, SegmentSet};
 
-use super::{Unclean, execute, off_workers, pause};
+use super::{Unclean, copies, execute, off_workers, pause, seal_upto};
 use crate::shard::Shard;
-use crate::shard::sealing::{merge, rewrites};
+use crate::shard::sealing::{absorb, merge, redactions, rewrites};
+use crate::store::cache::StateCache;
 use crate::{Command, Error, Result};
 
 /// After this many polls of a journal that has not let go, shards are sealed again: what they wrote meanwhile may lie in old files.
@@ -41,21 +42,18 @@ async fn clean_files(shards: &[Arc<Shard>], journal: &Journal, unclean: &[Unclea
     for Unclean { shard, upto } in unclean {
         seal_upto(shard, *upto).await?;
     }
+    enter("copies");
+    for Unclean { shard, upto } in unclean {
+        copies::wait_until_found(shard, *upto).await?;
+    }
     enter("segments");
     for Unclean { shard, .. } in unclean {
         wait_for_rewrites(shard).await?;
         wait_for_unlisted_files(shard).await?;
+        discard_store(shard).await?;
     }
     enter("journal");
     clean_journal(shards, journal, unclean).await
-}
-
-/// Seals until published segments reach an entry.
-async fn seal_upto(shard: &Shard, upto: LogIndex) -> Result<()> {
-    while shard.core.sealing().checkpoint().is_none_or(|checkpoint| checkpoint.index() < upto) {
-        shard.seal().await?;
-    }
-    Ok(())
 }
 
 /// Waits until no listed segment holds what an erasure has removed. The leader proposes the rewrites.
@@ -98,6 +96,29 @@ async fn unlisted_files(shard: &Shard) -> Result<BTreeSet<String>> {
         let names = disk.list(&dir).map_err(failed)?;
         let files = names.iter().filter(|name| RECORD_FILES.iter().any(|ending| name.ends_with(ending)));
         Ok(files.map(|name| format!("{dir}/{name}")).filter(|path| !listed.contains(path)).collect())
+    })
+    .await
+}
+
+/// Removes the state store if rows were redacted: its pages, also the free ones, hold their old versions. It is a cache, which the
+/// merging task builds anew from the segments.
+async fn discard_store(shard: &Shard) -> Result<()> {
+    let (core, disk) = (shard.core.clone(), shard.journal.disk().clone());
+    off_workers(shard, move || {
+        let set = core.read().1.sealed().clone();
+        if !redactions::any_row_after(&set, core.sealing().erasure().clean_upto())? {
+            return Ok(());
+        }
+        let _nobody_absorbs = core.sealing().building.write();
+        core.rows().lose_store();
+        absorb::remove(&disk, core.shard())?;
+        core.sealing().published_signal().notify_waiters();
+        match disk.sync_dir(StateCache::DIRECTORY) {
+            Err(source) if source.kind() != ErrorKind::NotFound => {
+                Err(logstore::Error::Io { operation: "sync", path: StateCache::DIRECTORY.into(), source }.into())
+            }
+            _ => Ok(()),
+        }
     })
     .await
 }

@@ -9,20 +9,11 @@ use std::sync::Arc;
 use futures::future::join_all;
 use logstore::id::NodeId;
 
-use super::{POLL, execute};
+use super::execute;
 use crate::Command;
 use crate::raft::network::Transport;
-use crate::runtime;
 use crate::shard::Shard;
 use crate::state::Erasure;
-
-/// Repeats [`once`] until it is dropped.
-pub(super) async fn forever(shards: &[Arc<Shard>], transport: Option<&dyn Transport>) {
-    loop {
-        once(shards, transport).await;
-        runtime::sleep(POLL).await;
-    }
-}
 
 /// One round for shards that list erasures.
 pub(super) async fn once(shards: &[Arc<Shard>], transport: Option<&dyn Transport>) {

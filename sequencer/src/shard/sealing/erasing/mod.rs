@@ -1,7 +1,8 @@
 //! Carries erasures through until no file of any replica decodes to what was erased.
 //!
 //! ```text
-//!   every replica (`clean`)    Erase applied --> sealed --> segments rewritten --> journal zeroed --> clean
+//!   the leader (`copies`)      from level 2: finds copies of the user's words and logs their redaction
+//!   every replica (`clean`)    sealed --> copies found --> segments rewritten --> store removed --> journal zeroed
 //!   the leader (`confirm`)     asks all members until each is clean --> Erased: no longer listed
 //! ```
 //!
@@ -10,6 +11,7 @@
 
 mod clean;
 mod confirm;
+mod copies;
 mod progress;
 
 use std::pin::pin;
@@ -19,6 +21,7 @@ use std::time::Duration;
 use futures::future::select;
 use logstore::Journal;
 use logstore::id::LogIndex;
+use tokio::sync::Notify;
 
 use crate::raft::network::Transport;
 use crate::runtime;
@@ -41,19 +44,42 @@ struct Unclean {
 
 /// Carries the erasures of a node's shards through until the node stops. `transport` is `None` on a node that is alone.
 pub(crate) async fn run(shards: Vec<Arc<Shard>>, journal: Journal, transport: Option<Arc<dyn Transport>>) {
+    // The search runs by itself: this node's cleaning may wait for another leader, whose cleaning waits for this one.
+    let search = Notify::new();
+    let cleaning = pin!(clean_and_confirm(&shards, &journal, transport.as_deref(), &search));
+    select(cleaning, pin!(copies::forever(&shards, &search))).await;
+}
+
+async fn clean_and_confirm(
+    shards: &[Arc<Shard>],
+    journal: &Journal,
+    transport: Option<&dyn Transport>,
+    search: &Notify,
+) {
     while !shards.iter().any(|shard| shard.core.is_stopped()) {
         // Off the workers: a read waits for whoever holds the state, and a waiting worker holds up other tasks.
-        let all = shards.clone();
+        let all = shards.to_vec();
         let Ok(erasing) = runtime::blocking(move || with_erasures(all)).await else { return };
         let unclean: Vec<Unclean> = erasing.iter().filter_map(unclean).collect();
         if !unclean.is_empty() {
             // Earlier erasures finish, and the status stays current, however long this takes.
-            let confirming = pin!(confirm::forever(&erasing, transport.as_deref()));
-            select(pin!(clean::clean(&shards, &journal, &unclean)), confirming).await;
+            let rounds = async {
+                loop {
+                    round(&erasing, transport, search).await;
+                }
+            };
+            select(pin!(clean::clean(shards, journal, &unclean)), pin!(rounds)).await;
         }
-        confirm::once(&erasing, transport.as_deref()).await;
-        runtime::sleep(POLL).await;
+        round(&erasing, transport, search).await;
     }
+}
+
+async fn round(erasing: &[Arc<Shard>], transport: Option<&dyn Transport>, search: &Notify) {
+    if !erasing.is_empty() {
+        search.notify_one();
+        confirm::once(erasing, transport).await;
+    }
+    runtime::sleep(POLL).await;
 }
 
 fn with_erasures(mut shards: Vec<Arc<Shard>>) -> Vec<Arc<Shard>> {
@@ -70,6 +96,14 @@ fn unclean(shard: &Arc<Shard>) -> Option<Unclean> {
 pub(super) fn open_erasures(core: &ShardCore) -> Vec<Erasure> {
     let clean_upto = core.sealing().erasure().clean_upto();
     core.read().0.erasures().list().iter().filter(|erasure| erasure.upto > clean_upto).copied().collect()
+}
+
+/// Seals until published segments reach an entry.
+async fn seal_upto(shard: &Shard, upto: LogIndex) -> Result<()> {
+    while shard.core.sealing().checkpoint().is_none_or(|checkpoint| checkpoint.index() < upto) {
+        shard.seal().await?;
+    }
+    Ok(())
 }
 
 async fn execute(shard: &Shard, command: Command) -> Result<Outcome> {

@@ -1,0 +1,295 @@
+//! Finds and drops the parts of a record's body that repeat someone's words.
+//!
+//! Invariants: any bytes are accepted; what is left is a valid body of the same kind; dropping a part twice is dropping it once.
+//! What is dropped is part of the stored format: replicas compute segment identities from the result.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use logstore::RecordKind;
+use logstore::id::{SeqId, TimeMs, UserId};
+
+use super::protobuf::{delimited, fields, integer, numbered, put_delimited, put_field, without};
+use super::text_hash;
+use crate::GroupEdited;
+use crate::state::{EditBody, ReactedBody};
+
+// Field numbers of `Extras`, `Quote`, `Forwarded` and `ForwardedMessage` in `client.proto`.
+const EXTRAS_PREVIEW: u64 = 1;
+const EXTRAS_REPLY_TO: u64 = 4;
+const EXTRAS_MEDIA: u64 = 6;
+const QUOTE_SEQ: u64 = 1;
+const QUOTE_SENDER: u64 = 2;
+const QUOTE_PREVIEW: u64 = 3;
+const FORWARDED_MESSAGES: u64 = 1;
+const MESSAGE_SENDER: u64 = 1;
+const MESSAGE_SENT_AT: u64 = 2;
+const MESSAGE_KIND: u64 = 3;
+const MESSAGE_CONTENT: u64 = 4;
+const MESSAGE_PREVIEW: u64 = 5;
+const MESSAGE_MEDIA: u64 = 6;
+
+/// Forwards of forwards are followed this deep, which bounds the stack.
+const NESTING_MAX: usize = 100;
+
+/// Someone's words in a record's body.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Copied {
+    /// Whose words the body says they are. A quote may leave this 0.
+    pub(super) author: UserId,
+    /// What [`without_part`] takes to drop them.
+    pub(super) part: u64,
+    pub(super) source: Source,
+}
+
+/// Where copied words come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Source {
+    /// A message of the same conversation.
+    Quote(SeqId),
+    /// A message that was sent at this time.
+    Forward(TimeMs),
+    /// The record itself.
+    GroupEdit,
+}
+
+/// The copies in a body. Reactions name no author and are not listed.
+pub(super) fn copies(kind: RecordKind, sender: UserId, body: &[u8]) -> Vec<Copied> {
+    let mut found = Vec::new();
+    match kind.plain() {
+        RecordKind::EDIT => {
+            let edit = EditBody::decode(body).filter(|edit| edit.kind.is_countable());
+            found.extend(edit.into_iter().flat_map(|edit| copies(edit.kind, sender, edit.content)));
+        }
+        RecordKind::GROUP_EDITED => {
+            let authors = GroupEdited::decode(body).map(|edit| authors_of(edit, sender)).unwrap_or_default();
+            found.extend(authors.into_iter().map(|author| Copied { author, part: 0, source: Source::GroupEdit }));
+        }
+        RecordKind::MERGED => add_forwarded(split(kind, body).1, NESTING_MAX, &mut found),
+        _ => found.extend(quote_in(split(kind, body).0)),
+    }
+    found
+}
+
+/// A body without one of its parts; `None` if it does not have that part.
+pub(crate) fn without_part(kind: RecordKind, body: &[u8], part: u64) -> Option<Bytes> {
+    match kind.plain() {
+        RecordKind::EDIT => {
+            let edit = EditBody::decode(body).filter(|edit| edit.kind.is_countable())?;
+            Some(EditBody { content: &without_part(edit.kind, edit.content, part)?, ..edit }.encode())
+        }
+        RecordKind::GROUP_EDITED => {
+            let mut edit = GroupEdited::decode(body)?;
+            let texts = texts_of(&mut edit);
+            let had_texts = !texts.is_empty();
+            texts.into_iter().for_each(String::clear);
+            had_texts.then(|| edit.encode())
+        }
+        RecordKind::REACTED => {
+            let mut reacted = ReactedBody::decode(body)?;
+            let dropped = reacted.counts.extract_if(.., |reaction| text_hash(&reaction.text) == part).count();
+            (dropped > 0).then(|| reacted.encode())
+        }
+        RecordKind::MERGED => without_forwarded(kind, body, UserId(part)),
+        _ => without_quote(kind, body),
+    }
+}
+
+/// The texts of a group's edit that an erasure drops. The group's name is not among them.
+pub(super) fn texts_of(edit: &mut GroupEdited) -> Vec<&mut String> {
+    let mut texts = match edit {
+        GroupEdited::Set(set) => set.description.iter_mut().chain(&mut set.avatar).collect(),
+        GroupEdited::Announced(text) | GroupEdited::Nicknamed { name: text, .. } => vec![text],
+        _ => Vec::new(),
+    };
+    texts.retain(|text| !text.is_empty());
+    texts
+}
+
+/// A nickname goes with the user who gave it, and with the user who bears it.
+fn authors_of(mut edit: GroupEdited, sender: UserId) -> Vec<UserId> {
+    if texts_of(&mut edit).is_empty() {
+        return Vec::new();
+    }
+    match edit {
+        GroupEdited::Nicknamed { user, .. } if user != sender => vec![sender, user],
+        _ => vec![sender],
+    }
+}
+
+/// The extras and the content of a message.
+fn split(kind: RecordKind, body: &[u8]) -> (&[u8], &[u8]) {
+    let mut content = body;
+    let extras = if kind.has_extras() { delimited(&mut content) } else { None };
+    extras.map_or((&[][..], body), |extras| (extras, content))
+}
+
+fn join(extras: &[u8], content: &[u8]) -> Bytes {
+    let mut body = Vec::new();
+    put_delimited(&mut body, extras);
+    body.extend_from_slice(content);
+    body.into()
+}
+
+fn quote_in(extras: &[u8]) -> Option<Copied> {
+    // Protobuf merges the occurrences of a field as if they were concatenated.
+    let quote: Vec<u8> = numbered(extras, EXTRAS_REPLY_TO).flat_map(|field| field.bytes).copied().collect();
+    let has_words = numbered(&quote, QUOTE_PREVIEW).any(|preview| !preview.bytes.is_empty());
+    let (author, seq) = (UserId(integer(&quote, QUOTE_SENDER)), SeqId(integer(&quote, QUOTE_SEQ)));
+    has_words.then_some(Copied { author, part: 0, source: Source::Quote(seq) })
+}
+
+fn without_quote(kind: RecordKind, body: &[u8]) -> Option<Bytes> {
+    let (extras, content) = split(kind, body);
+    quote_in(extras)?;
+    let mut left = Vec::new();
+    for field in fields(extras) {
+        match field.number {
+            EXTRAS_REPLY_TO => put_field(&mut left, EXTRAS_REPLY_TO, &without(field.bytes, &[QUOTE_PREVIEW])),
+            _ => left.extend_from_slice(field.raw),
+        }
+    }
+    Some(join(&left, content))
+}
+
+fn add_forwarded(forwarded: &[u8], depth_left: usize, found: &mut Vec<Copied>) {
+    for message in numbered(forwarded, FORWARDED_MESSAGES).map(|field| field.bytes).filter(|bytes| has_words(bytes)) {
+        let (sender, sent_at) = (integer(message, MESSAGE_SENDER), TimeMs(integer(message, MESSAGE_SENT_AT)));
+        found.push(Copied { author: UserId(sender), part: sender, source: Source::Forward(sent_at) });
+        if let Some(nested) = nested_in(message, depth_left) {
+            add_forwarded(nested, depth_left - 1, found);
+        }
+    }
+}
+
+fn has_words(message: &[u8]) -> bool {
+    fields(message).any(|field| [MESSAGE_CONTENT, MESSAGE_PREVIEW, MESSAGE_MEDIA].contains(&field.number))
+}
+
+/// The content of a forwarded message that is a merged forward itself.
+fn nested_in(message: &[u8], depth_left: usize) -> Option<&[u8]> {
+    let is_merged = depth_left > 0 && integer(message, MESSAGE_KIND) == u64::from(RecordKind::MERGED.0);
+    numbered(message, MESSAGE_CONTENT).last().filter(|_| is_merged).map(|field| field.bytes)
+}
+
+/// A merged forward without one sender's messages. Its preview goes too: it summarizes them.
+fn without_forwarded(kind: RecordKind, body: &[u8], sender: UserId) -> Option<Bytes> {
+    let (extras, content) = split(kind, body);
+    let content = without_sender(content, sender, NESTING_MAX)?;
+    if extras.is_empty() {
+        return Some(content.into());
+    }
+    let mut extras = without(extras, &[EXTRAS_PREVIEW, EXTRAS_MEDIA]);
+    // Extras are never empty.
+    put_field(&mut extras, EXTRAS_PREVIEW, &[]);
+    put_media(&mut extras, EXTRAS_MEDIA, &content);
+    Some(join(&extras, &content))
+}
+
+/// Forwarded messages of which those of one sender keep only sender, time and kind; `None` if nothing changes.
+fn without_sender(forwarded: &[u8], sender: UserId, depth_left: usize) -> Option<Vec<u8>> {
+    let (mut left, mut is_changed) = (Vec::new(), false);
+    for field in fields(forwarded) {
+        let message = Some(field.bytes).filter(|message| field.number == FORWARDED_MESSAGES && has_words(message));
+        match message.and_then(|message| message_without(message, sender, depth_left)) {
+            Some(message) => {
+                put_field(&mut left, FORWARDED_MESSAGES, &message);
+                is_changed = true;
+            }
+            None => left.extend_from_slice(field.raw),
+        }
+    }
+    is_changed.then_some(left)
+}
+
+fn message_without(message: &[u8], sender: UserId, depth_left: usize) -> Option<Vec<u8>> {
+    let head = || without(message, &[MESSAGE_CONTENT, MESSAGE_PREVIEW, MESSAGE_MEDIA]);
+    if integer(message, MESSAGE_SENDER) == sender.0 {
+        return Some(head());
+    }
+    let nested = without_sender(nested_in(message, depth_left)?, sender, depth_left - 1)?;
+    let mut left = head();
+    put_field(&mut left, MESSAGE_CONTENT, &nested);
+    put_media(&mut left, MESSAGE_MEDIA, &nested);
+    Some(left)
+}
+
+/// Appends the uploads that forwarded messages still refer to, as a packed field. The others are released by the media sweep.
+fn put_media(out: &mut Vec<u8>, number: u64, forwarded: &[u8]) {
+    let lists = numbered(forwarded, FORWARDED_MESSAGES).flat_map(|message| numbered(message.bytes, MESSAGE_MEDIA));
+    let media: BTreeSet<u64> =
+        lists.flat_map(|list| list.bytes.as_chunks::<8>().0).copied().map(u64::from_le_bytes).collect();
+    if !media.is_empty() {
+        put_field(out, number, &media.into_iter().flat_map(u64::to_le_bytes).collect::<Vec<_>>());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn message(sender: u64, kind: RecordKind, content: &[u8], media: &[u64]) -> Vec<u8> {
+        let mut message = [&[0x09][..], &sender.to_le_bytes(), &[0x10, 7, 0x18, kind.0]].concat();
+        if !content.is_empty() {
+            put_field(&mut message, MESSAGE_CONTENT, content);
+        }
+        if !media.is_empty() {
+            put_field(&mut message, MESSAGE_MEDIA, &media.iter().flat_map(|id| id.to_le_bytes()).collect::<Vec<_>>());
+        }
+        let mut field = Vec::new();
+        put_field(&mut field, FORWARDED_MESSAGES, &message);
+        field
+    }
+
+    /// A forward of user 3's forward of users 1 and 2, each with an upload if they have a text.
+    fn nested(texts: [&[u8]; 2], preview: &[u8]) -> Bytes {
+        let media: Vec<u64> = (1..=2).filter(|user| !texts[*user as usize - 1].is_empty()).collect();
+        let of = |user: u64| {
+            let own: Vec<u64> = media.iter().copied().filter(|id| *id == user).collect();
+            message(user, RecordKind::TEXT, texts[user as usize - 1], &own)
+        };
+        let content = message(3, RecordKind::MERGED, &[of(1), of(2)].concat(), &media);
+        let mut extras = Vec::new();
+        put_field(&mut extras, EXTRAS_PREVIEW, preview);
+        put_media(&mut extras, EXTRAS_MEDIA, &content);
+        join(&extras, &content)
+    }
+
+    #[test]
+    fn a_nested_forward_loses_one_senders_text_and_uploads_in_any_order() {
+        let (kind, whole) = (RecordKind::MERGED.with_extras(), nested([b"one", b"two"], b"one, two"));
+        let authors: Vec<u64> = copies(kind, UserId(4), &whole).iter().map(|copy| copy.author.0).collect();
+        assert_eq!(authors, [3, 1, 2]);
+        let [without_1, without_2] = [1, 2].map(|user| without_part(kind, &whole, user).unwrap());
+        assert_eq!((&without_1, &without_2), (&nested([b"", b"two"], b""), &nested([b"one", b""], b"")));
+        assert_eq!(without_part(kind, &without_1, 2), Some(nested([b"", b""], b"")));
+        assert_eq!(without_part(kind, &without_2, 1), Some(nested([b"", b""], b"")));
+        assert_eq!(without_part(kind, &without_1, 1), None);
+    }
+
+    #[test]
+    fn a_quote_that_is_split_over_two_fields_loses_its_text_and_unknown_fields_stay() {
+        let reply = |preview: &[u8]| {
+            let mut extras = vec![0xf8, 0x01, 5];
+            put_field(&mut extras, EXTRAS_REPLY_TO, preview);
+            put_field(&mut extras, EXTRAS_REPLY_TO, &[0x08, 9]);
+            join(&extras, b"reply")
+        };
+        let (kind, body) = (RecordKind::TEXT.with_extras(), reply(b"\x1a\x05words"));
+        assert_eq!(
+            copies(kind, UserId(4), &body),
+            [Copied { author: UserId(0), part: 0, source: Source::Quote(SeqId(9)) }]
+        );
+        assert_eq!(without_part(kind, &body, 0), Some(reply(b"")));
+    }
+
+    proptest! {
+        #[test]
+        fn any_bytes_are_a_body(kind: u8, body in prop::collection::vec(0..48u8, 0..64), part in 0..2u64) {
+            let _ = copies(RecordKind(kind), UserId(1), &body);
+            let _ = without_part(RecordKind(kind), &body, part);
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Removes copies of an erased user's words from the records and rows of others. Needs format level 2.
+//!
+//! ```text
+//!   search       the leader reads the sealed segments once and finds every copy        `search`
+//!   log          one `Redact` command per copy: apply clears rows and leaves notes     `state/redaction.rs`
+//!   merges       every replica rewrites the segments that the notes name               `rules`, `body`
+//! ```
+//!
+//! Invariants: only the log decides what a merge drops, so the search need not be deterministic. Redactions of one record commute
+//! and can be repeated, so a replica that skips a plan ends with the same segments. A record keeps its head and its body hash.
+//! The table of places is in `docs/operations/erasure.md`.
+
+mod body;
+mod protobuf;
+mod rules;
+mod search;
+
+use bytes::Bytes;
+use logstore::RecordKind;
+use logstore::id::UserId;
+use xxhash_rust::xxh3::xxh3_64;
+
+pub(crate) use body::without_part;
+pub(crate) use rules::Rules;
+pub(crate) use search::search;
+
+/// A record's body without the copies that it attributes to erased users: quotes, forwarded messages and texts of group edits.
+/// `None` if it has none. Readers use this until the segments have been rewritten.
+pub fn without_copies(
+    kind: RecordKind,
+    sender: UserId,
+    body: &[u8],
+    is_erased: impl Fn(UserId) -> bool,
+) -> Option<Bytes> {
+    let copies = body::copies(kind, sender, body).into_iter().filter(|copy| is_erased(copy.author));
+    copies
+        .fold(None, |left: Option<Bytes>, copy| without_part(kind, left.as_deref().unwrap_or(body), copy.part).or(left))
+}
+
+/// Names a text in a command or a note without repeating it.
+pub(crate) fn text_hash(text: &str) -> u64 {
+    xxh3_64(text.as_bytes())
+}

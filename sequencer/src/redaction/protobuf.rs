@@ -1,0 +1,85 @@
+//! Splits protobuf messages into fields, so that one field can be dropped and all others, also unknown ones, stay as they are.
+
+/// One field of a message.
+#[derive(Clone, Copy)]
+pub(super) struct Field<'a> {
+    pub(super) number: u64,
+    /// The bytes of a length-delimited or fixed field.
+    pub(super) bytes: &'a [u8],
+    /// The value of a varint or fixed64 field.
+    pub(super) integer: u64,
+    /// The whole field, with its key.
+    pub(super) raw: &'a [u8],
+}
+
+/// The fields of a message, up to the first that is malformed.
+pub(super) fn fields(mut message: &[u8]) -> impl Iterator<Item = Field<'_>> {
+    std::iter::from_fn(move || {
+        let (start, mut rest) = (message, message);
+        let key = varint(&mut rest)?;
+        let (bytes, integer) = match key & 7 {
+            0 => (&[][..], varint(&mut rest)?),
+            1 => rest.split_off(..8).and_then(|bytes| Some((bytes, u64::from_le_bytes(*bytes.first_chunk()?))))?,
+            2 => (delimited(&mut rest)?, 0),
+            // The two ends of a group.
+            3 | 4 => (&[][..], 0),
+            5 => (rest.split_off(..4)?, 0),
+            _ => return None,
+        };
+        message = rest;
+        Some(Field { number: key >> 3, bytes, integer, raw: &start[..start.len() - rest.len()] })
+    })
+}
+
+/// The fields of a message that have a number.
+pub(super) fn numbered(message: &[u8], number: u64) -> impl Iterator<Item = Field<'_>> {
+    fields(message).filter(move |field| field.number == number)
+}
+
+/// The value of an integer field; 0 if it is absent.
+pub(super) fn integer(message: &[u8], number: u64) -> u64 {
+    numbered(message, number).last().map_or(0, |field| field.integer)
+}
+
+/// A message without the fields of some numbers.
+pub(super) fn without(message: &[u8], numbers: &[u64]) -> Vec<u8> {
+    fields(message).filter(|field| !numbers.contains(&field.number)).flat_map(|field| field.raw).copied().collect()
+}
+
+/// Takes a length and that many bytes.
+pub(super) fn delimited<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let len = usize::try_from(varint(rest)?).ok()?;
+    rest.split_off(..len)
+}
+
+/// Appends a length-delimited field.
+pub(super) fn put_field(out: &mut Vec<u8>, number: u64, bytes: &[u8]) {
+    put_varint(out, number << 3 | 2);
+    put_delimited(out, bytes);
+}
+
+/// Appends a length and the bytes.
+pub(super) fn put_delimited(out: &mut Vec<u8>, bytes: &[u8]) {
+    put_varint(out, bytes.len() as u64);
+    out.extend_from_slice(bytes);
+}
+
+fn varint(rest: &mut &[u8]) -> Option<u64> {
+    let mut value = 0;
+    for shift in (0..64).step_by(7) {
+        let byte = *rest.split_off_first()?;
+        value |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(value);
+        }
+    }
+    None
+}
+
+fn put_varint(out: &mut Vec<u8>, mut value: u64) {
+    while value >= 0x80 {
+        out.push(value as u8 | 0x80);
+        value >>= 7;
+    }
+    out.push(value as u8);
+}

@@ -1,0 +1,62 @@
+//! The redactions that one merge carries out.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use logstore::id::{ConversationId, SeqId};
+use logstore::merge::MergeEdit;
+use logstore::segment::{DeltaRow, Item, SealedBody, SealedRecord, Segment};
+
+use super::without_part;
+use crate::Result;
+
+/// Parts of records and versions of rows to drop.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Rules {
+    /// The parts to drop of each record.
+    pub(crate) records: BTreeMap<(ConversationId, SeqId), BTreeSet<u64>>,
+    /// Encoded keys of rows that have a newer version in a later segment. Each becomes a tombstone, which that version hides.
+    /// Leaving the row out instead would bring an older version back, but only on replicas that merge in another order.
+    pub(crate) rows: BTreeSet<Bytes>,
+}
+
+impl Rules {
+    /// Whether a segment holds anything that these rules drop. Reads files.
+    pub(crate) fn change(&self, segment: &Arc<Segment>) -> Result<bool> {
+        for key in &self.rows {
+            if segment.delta_get(key)?.flatten().is_some() {
+                return Ok(true);
+            }
+        }
+        for &(conversation, seq) in self.records.keys() {
+            let is_changed = |record: &SealedRecord| self.body_of(record).is_some();
+            if crate::shard::any_kept(segment, conversation, (seq, seq), &is_changed)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// What is left of a record's body; `None` if it stays as it is.
+    fn body_of(&self, record: &SealedRecord) -> Option<Bytes> {
+        let (parts, body) = (self.records.get(&(record.conversation, record.seq))?, record.body.kept()?);
+        parts.iter().fold(None, |left, part| without_part(record.kind, left.as_ref().unwrap_or(body), *part).or(left))
+    }
+}
+
+impl MergeEdit for Rules {
+    fn item(&self, mut item: Item) -> Item {
+        if let Item::Record(record) = &mut item
+            && let Some(body) = self.body_of(record)
+        {
+            record.body = SealedBody::Kept(body);
+        }
+        item
+    }
+
+    fn row(&self, row: DeltaRow) -> DeltaRow {
+        if self.rows.contains(&row.key) { DeltaRow { value: None, ..row } } else { row }
+    }
+}
