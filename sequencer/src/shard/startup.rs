@@ -81,7 +81,9 @@ impl Sequencer {
         let out_of_touch = self.shards.iter().filter(|shard| !shard.is_damaged() && !shard.is_current());
         let this = self.shards.first()?.group.as_ref()?.node();
         let peers: Vec<_> = self.nodes().into_iter().filter(|peer| peer.node != this).collect();
-        describe(out_of_touch.map(|shard| (shard.id(), Cause::NoMajority)), &peers, &self.clock)
+        let cause = |group| unknown_voters(group, &peers).unwrap_or(Cause::NoMajority);
+        let causes = out_of_touch.filter_map(|shard| Some((shard.id(), cause(shard.group.as_ref()?))));
+        describe(causes, &peers, &self.clock)
     }
 }
 
@@ -93,13 +95,14 @@ impl Stage {
             Stage::Recovering(group) if group.is_recovered() => return None,
             Stage::Recovering(group) => group,
         };
-        let others: Vec<_> = group.voters().into_iter().filter(|voter| *voter != group.node()).collect();
-        Some(match group.leader() {
-            _ if peers.is_empty() && !others.is_empty() => Cause::UnknownVoters(others),
-            None => Cause::NoLeader,
-            Some(_) => Cause::Behind,
-        })
+        unknown_voters(group, peers).or(Some(if group.leader().is_none() { Cause::NoLeader } else { Cause::Behind }))
     }
+}
+
+/// The voters that a node outside any cluster can never reach.
+fn unknown_voters(group: &Group, peers: &[ClusterNode]) -> Option<Cause> {
+    let others: Vec<_> = group.voters().into_iter().filter(|voter| *voter != group.node()).collect();
+    (peers.is_empty() && !others.is_empty()).then_some(Cause::UnknownVoters(others))
 }
 
 /// Describes the most fundamental cause, its shards, and the peers that do not answer.

@@ -38,5 +38,6 @@ mod search;
 mod server;
 mod three_nodes;
 mod tls;
+mod unready;
 mod upgrade;
 mod webhooks;

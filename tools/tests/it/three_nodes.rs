@@ -90,6 +90,10 @@ impl ThreeNodes {
         &self.addresses[node - 1][1]
     }
 
+    pub fn peers(&self, node: usize) -> &str {
+        &self.addresses[node - 1][2]
+    }
+
     /// Runs a command against one node.
     pub fn run(&self, node: usize, args: &[&str]) -> Answer {
         self.house.run(&[args, &["--server", self.clients(node)]].concat())
