@@ -1,5 +1,6 @@
 //! Three sequencers in one process that reach each other over sockets.
 
+mod cuts;
 mod garbage;
 mod levels;
 
