@@ -67,7 +67,8 @@ impl ChildNode {
         settings: &[Setting],
         arguments: &[String],
     ) -> anyhow::Result<ChildNode> {
-        std::fs::create_dir_all(data_dir).with_context(|| format!("cannot create {}", data_dir.display()))?;
+        logstore::io::private::create_dir_all(data_dir)
+            .with_context(|| format!("cannot create {}", data_dir.display()))?;
         let mut command = Command::new(binary.map_or_else(std::env::current_exe, |path| Ok(path.to_owned()))?);
         // What is meant for another node, or for commands that ask one, does not configure this one.
         for (name, _) in std::env::vars_os().filter(|(name, _)| is_ours(name)) {
@@ -165,7 +166,7 @@ fn is_ours(name: &std::ffi::OsStr) -> bool {
 
 fn log_file(data_dir: &Path) -> anyhow::Result<std::fs::File> {
     let path = data_dir.with_extension("log");
-    let file = std::fs::OpenOptions::new().create(true).append(true).open(&path);
+    let file = logstore::io::private::open(std::fs::OpenOptions::new().create(true).append(true), &path);
     file.with_context(|| format!("cannot write {}", path.display()))
 }
 

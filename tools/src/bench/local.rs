@@ -168,7 +168,8 @@ impl LocalAddress {
 }
 
 fn temporary() -> std::io::Result<TempDir> {
-    tempfile::Builder::new().prefix("skein-").tempdir()
+    let private = std::os::unix::fs::PermissionsExt::from_mode(logstore::io::private::DIR_MODE);
+    tempfile::Builder::new().prefix("skein-").permissions(private).tempdir()
 }
 
 impl Beside {

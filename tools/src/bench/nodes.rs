@@ -69,7 +69,7 @@ pub fn prepare(dir: &Path, wanted: Wanted) -> anyhow::Result<Vec<ClusterChild>> 
 /// The same of nodes that do not find each other where they listen.
 pub fn prepare_with(dir: &Path, wanted: Wanted, finds: &Finds<'_>) -> anyhow::Result<Vec<ClusterChild>> {
     let Wanted { nodes: count, shards, ports, peers } = wanted;
-    std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    logstore::io::private::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     gateway::node::create_dev_keys(dir)?;
     let dir_of = |number: u64| dir.join(format!("node-{number}"));
     let found = ClusterFile::read(&dir_of(1))?;

@@ -56,7 +56,8 @@ pub struct Wanted {
 impl Cluster {
     /// Starts them; returns when all are ready.
     pub fn start(wanted: &Wanted) -> Result<Cluster, Failure> {
-        let dir = tempfile::Builder::new().prefix("skein-torture-").tempdir()?;
+        let private = std::os::unix::fs::PermissionsExt::from_mode(logstore::io::private::DIR_MODE);
+        let dir = tempfile::Builder::new().prefix("skein-torture-").permissions(private).tempdir()?;
         let disk_of = |number: u16| Disk::create(&dir.path().join(format!("node-{number}")));
         let disks =
             (1..=wanted.nodes).filter(|_| wanted.with_disks).map(disk_of).collect::<anyhow::Result<Vec<_>>>()?;

@@ -219,6 +219,6 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
 }
 
 fn write(path: &Path, history: &History) -> anyhow::Result<()> {
-    let file = std::fs::File::create(path).with_context(|| format!("cannot write {}", path.display()))?;
+    let file = logstore::io::private::create(path).with_context(|| format!("cannot write {}", path.display()))?;
     history.write(BufWriter::new(file)).with_context(|| format!("cannot write {}", path.display()))
 }

@@ -129,3 +129,10 @@ fn a_restore_does_not_inherit_the_modes_of_an_open_backup() {
     place.run(&format!("backup restore {} --data-dir restored", backups.display()));
     place.assert_private_except(&[], &[".segment"]);
 }
+
+#[test]
+fn a_development_cluster_creates_only_private_files() {
+    let place = Workplace::new();
+    place.run("dev cluster -n 3 --shards 1 --gateways 1 --base-port 22700 --data-dir new/cluster --exit");
+    place.assert_private_except(&[], &["node-3/cluster.toml", "node-3.log", "ca/ca.key", "gateway-1.log"]);
+}
