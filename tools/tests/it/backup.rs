@@ -306,6 +306,6 @@ fn a_second_save_into_the_same_directory_is_refused_while_the_first_runs() {
     running.lock().unwrap();
     let refused = house.run(&["backup", "save", backups.to_str().unwrap(), "--data-dir", data.to_str().unwrap()]);
     assert!(refused.ended_with(1).complaint().contains("another save into"));
-    drop(running);
+    running.unlock().unwrap();
     assert_eq!(house.save(&backups)["save"], 2);
 }
