@@ -15,6 +15,7 @@ use gateway::cluster_ca::{ClusterCa, NodeFiles};
 use gateway::cluster_file::ClusterFile;
 use gateway::config::{Config, admin_key_path, token_key_path};
 use logstore::id::NodeId;
+use sequencer::Level;
 
 use super::child::{ChildNode, Setting, free_port};
 use super::ports::{Listener, Ports};
@@ -45,6 +46,8 @@ pub struct Wanted {
     pub nodes: u16,
     /// How many shards, if it is new.
     pub shards: u16,
+    /// The format level, if it is new.
+    pub level: Level,
     /// The ports it listens on.
     pub ports: Ports,
     /// Where each node listens for the others, by its place; `None`: on loopback.
@@ -54,7 +57,7 @@ pub struct Wanted {
 impl Wanted {
     /// A cluster with the shards of a dev node, on any free ports.
     pub fn dev(nodes: u16) -> Wanted {
-        Wanted { nodes, shards: Config::dev().shards, ports: Ports::Any, peers: None }
+        Wanted { nodes, shards: Config::dev().shards, level: Level::NEWEST, ports: Ports::Any, peers: None }
     }
 }
 
@@ -68,7 +71,7 @@ pub fn prepare(dir: &Path, wanted: Wanted) -> anyhow::Result<Vec<ClusterChild>> 
 
 /// The same of nodes that do not find each other where they listen.
 pub fn prepare_with(dir: &Path, wanted: Wanted, finds: &Finds<'_>) -> anyhow::Result<Vec<ClusterChild>> {
-    let Wanted { nodes: count, shards, ports, peers } = wanted;
+    let Wanted { nodes: count, shards, level, ports, peers } = wanted;
     logstore::io::private::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     gateway::node::create_dev_keys(dir)?;
     let dir_of = |number: u64| dir.join(format!("node-{number}"));
@@ -90,7 +93,7 @@ pub fn prepare_with(dir: &Path, wanted: Wanted, finds: &Finds<'_>) -> anyhow::Re
         if ClusterFile::read(&data_dir)?.is_some_and(|other| other.cluster != plan.cluster) {
             bail!("{} is of another cluster than the nodes beside it", data_dir.display());
         }
-        seen_by(&plan, one.node, finds)?.found(&data_dir, one.node, true, &now)?;
+        seen_by(&plan, one.node, finds)?.found_at(&data_dir, one.node, level, true, &now)?;
         let (listen, http) = (ports.of_node(at, Listener::Clients)?, ports.of_node(at, Listener::Http)?);
         let peers = one.address.parse().with_context(|| format!("address {}", one.address))?;
         let mut child = ClusterChild { node: one.node, data_dir, listen, http, peers, arguments: keys(dir) };

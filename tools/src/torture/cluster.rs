@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use anyhow::Context;
 use rustix::process::Signal;
+use sequencer::Level;
 
 use super::disk::Disk;
 use super::fault::FaultKind;
@@ -65,9 +66,11 @@ impl Cluster {
             1 => None,
             nodes => Some(Network::create(wanted.network, nodes + wanted.gateways)?),
         };
+        // Another binary may be of any release.
+        let level = if wanted.binary.is_some() { Level::FIRST } else { Level::NEWEST };
         let Settled { nodes, gateways } = match &network {
             None => Settled::alone(dir.path(), SHARDS, wanted.gateways)?,
-            Some(network) => network.settle(dir.path(), wanted.nodes, wanted.gateways)?,
+            Some(network) => network.settle(dir.path(), wanted.nodes, wanted.gateways, level)?,
         };
         let nodes = nodes.into_iter().map(|node| Node::new(node, wanted.binary.clone(), &wanted.arguments)).collect();
         let gateways = gateways
@@ -180,6 +183,25 @@ impl Cluster {
         }
         let node = self.node(replica)?;
         node.spawn().map(|()| node.http())
+    }
+
+    /// Stops a node or gateway with SIGTERM; returns when it has ended.
+    pub fn drain(&mut self, replica: Replica) -> anyhow::Result<()> {
+        if usize::from(replica.0) > self.nodes.len() {
+            self.gateway(replica)?.drain()
+        } else {
+            self.node(replica)?.drain()
+        }
+    }
+
+    /// Sets the binary of a node's or gateway's next start; `None`: this one.
+    pub fn set_binary(&mut self, replica: Replica, binary: Option<PathBuf>) -> anyhow::Result<()> {
+        if usize::from(replica.0) > self.nodes.len() {
+            self.gateway(replica)?.binary = binary;
+        } else {
+            self.node(replica)?.binary = binary;
+        }
+        Ok(())
     }
 
     /// Fails if a process ended that nobody killed.

@@ -239,6 +239,13 @@ impl Device {
     fn note_settled(&self, under_way: &mut HashMap<ClientMsgId, ConversationId>, settled: Settled) {
         let Settled { conversation, id, disturbances, outcome } = settled;
         under_way.remove(&id);
+        match &outcome {
+            Ok(Err(refusal)) if refusal.code() != Some(fanout::Code::NotMember) => {
+                self.recorder.note_failed_send(refusal);
+            }
+            Err(error) => self.recorder.note_failed_send(error),
+            Ok(_) => {}
+        }
         match outcome {
             Ok(Ok(stored)) => self.recorder.note(self.user, conversation, id, stored.seq_id, Op::Ack),
             Ok(Err(refusal)) if refusal.number < DECISIONS_END && disturbances == self.disturbances() => {

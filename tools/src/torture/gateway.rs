@@ -66,6 +66,11 @@ impl Gateway {
         self.child.as_ref().context("the gateway does not run")
     }
 
+    /// SIGTERM; returns when it has ended.
+    pub fn drain(&mut self) -> anyhow::Result<()> {
+        self.child.take().map_or(Ok(()), ChildNode::drain)
+    }
+
     /// kill -9.
     pub fn kill(&mut self) {
         self.child = None;

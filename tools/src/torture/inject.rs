@@ -136,7 +136,7 @@ async fn part(
 }
 
 /// Processes are started, asked and waited for off the async workers.
-async fn on<T: Send + 'static>(
+pub async fn on<T: Send + 'static>(
     cluster: &Arc<Mutex<Cluster>>,
     act: impl FnOnce(&mut Cluster) -> anyhow::Result<T> + Send + 'static,
 ) -> anyhow::Result<T> {

@@ -26,6 +26,7 @@ mod schedule;
 mod stage;
 mod story;
 mod tally;
+mod upgrade;
 mod witness;
 
 use std::io::BufWriter;
@@ -70,9 +71,12 @@ pub struct Args {
     /// Make exactly these faults: start (s), kill|pause|partition, process (n1, g1), duration (s), as in '1.0 kill n2 0.5; 1.2 pause g1 4'
     #[arg(long, value_name = "FAULTS", conflicts_with_all = ["faults", "overlap", "pause_min", "pause_max"])]
     schedule: Option<String>,
-    /// Start nodes and gateways from this skein binary [default: this one]
+    /// Start nodes and gateways from this skein binary; a cluster is then founded at level 1 [default: this one]
     #[arg(long, value_name = "FILE")]
     server_binary: Option<PathBuf>,
+    /// Instead of faults, roll from --server-binary to this binary, back and forward again, then raise the level
+    #[arg(long, requires = "server_binary", conflicts_with_all = ["faults", "overlap", "schedule"])]
+    upgrade: bool,
     /// Clients never cut their connection or restart on purpose, so connections live through several faults
     #[arg(long)]
     keep_connections: bool,
@@ -162,6 +166,9 @@ impl Args {
 
     /// The schedule that was given, or the plan for a seed.
     fn plan(&self, seed: u64) -> Result<Vec<Injection>, Failure> {
+        if self.upgrade {
+            return Ok(Vec::new());
+        }
         let wishes = self.wishes(seed);
         if let Some(text) = &self.schedule {
             return schedule::parse(text, &wishes).map_err(|why| Failure::Usage(format!("{why:#}")));
@@ -215,7 +222,11 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
     let report = given_up.map_or_else(|| check::check(&history), |why| check::given_up(&history, why));
     let figures = Figures::of(&args, seed, &history, report, syncs);
     figures.print(globals.output)?;
-    figures.verdict()
+    figures.verdict()?;
+    match recorder.failed_sends() {
+        failed @ 1.. if args.upgrade => Err(Failure::Mismatch(format!("{failed} sends failed during the upgrade"))),
+        _ => Ok(()),
+    }
 }
 
 fn write(path: &Path, history: &History) -> anyhow::Result<()> {

@@ -70,6 +70,11 @@ impl Node {
         (self.home.clone(), self.of.http)
     }
 
+    /// SIGTERM; returns when it has ended.
+    pub fn drain(&mut self) -> anyhow::Result<()> {
+        self.child.take().map_or(Ok(()), ChildNode::drain)
+    }
+
     /// kill -9.
     pub fn kill(&mut self) {
         self.child = None;

@@ -16,6 +16,7 @@ pub struct Recorder {
     is_full: AtomicBool,
     disturbances: AtomicU64,
     connections: AtomicU64,
+    failed_sends: AtomicU64,
     faults: watch::Sender<()>,
 }
 
@@ -28,6 +29,7 @@ impl Recorder {
             is_full: AtomicBool::new(false),
             disturbances: AtomicU64::new(0),
             connections: AtomicU64::new(0),
+            failed_sends: AtomicU64::new(0),
             faults: watch::Sender::new(()),
         }
     }
@@ -51,6 +53,18 @@ impl Recorder {
         }
         let t_ns = self.now_ns();
         history.events.push(Event { t_ns, user, conversation, client_msg_id: id, seq_id, op });
+    }
+
+    /// Counts a message that the client library gave up, although its sender was a member.
+    pub fn note_failed_send(&self, why: &dyn std::fmt::Display) {
+        if self.failed_sends.fetch_add(1, Ordering::Relaxed) == 0 {
+            eprintln!("torture: the first failed send: {why}");
+        }
+    }
+
+    /// How many there were.
+    pub fn failed_sends(&self) -> u64 {
+        self.failed_sends.load(Ordering::Relaxed)
     }
 
     /// A number for a new connection, from 1.

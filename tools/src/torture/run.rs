@@ -24,6 +24,7 @@ use super::plan::{CALM, Injection};
 use super::read_back::read_back;
 use super::recorder::Recorder;
 use super::stage::Stage;
+use super::upgrade::Rolling;
 use super::witness::{WITNESSES, Witness};
 use crate::bench::disk_syncs::SyncsUpto;
 use crate::exit::Failure;
@@ -96,9 +97,14 @@ async fn record(
     let entries = cluster.lock().entries();
     let mut devices = begin(args, seed, (&stage, &entries), recorder, &phases, &settled);
     let end = args.duration.saturating_sub(CALM);
-    let mut faults = match args.overlaps() {
-        true => tokio::spawn(inject_overlapping(plan, cluster.clone(), recorder.clone())),
-        false => tokio::spawn(inject(plan, end, cluster.clone(), recorder.clone())),
+    let mut faults = match args.server_binary.as_ref().filter(|_| args.upgrade) {
+        Some(older) => {
+            let (older, nodes, gateways) = (std::path::absolute(older)?, args.nodes, args.gateways);
+            let (cluster, recorder) = (cluster.clone(), recorder.clone());
+            tokio::spawn(Rolling { older, nodes, gateways, cluster, recorder }.run(end))
+        }
+        None if args.overlaps() => tokio::spawn(inject_overlapping(plan, cluster.clone(), recorder.clone())),
+        None => tokio::spawn(inject(plan, end, cluster.clone(), recorder.clone())),
     };
     load(args.duration, &mut devices, recorder).await?;
     let made = timeout(SETTLE_MAX, &mut faults).await.context("a fault was not healed")?;

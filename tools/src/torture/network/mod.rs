@@ -13,6 +13,8 @@ mod wires;
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use sequencer::Level;
+
 use crate::bench::nodes::{Wanted, place_gateways, place_gateways_with, prepare, prepare_with, secure};
 use crate::bench::ports::Ports;
 pub use home::{Home, Settled};
@@ -60,8 +62,8 @@ impl Network {
     }
 
     /// Lays out so many nodes and gateways in a directory, so that they find each other here.
-    pub fn settle(&self, dir: &Path, nodes: u16, gateways: u16) -> anyhow::Result<Settled> {
-        let wanted = Wanted::dev(nodes);
+    pub fn settle(&self, dir: &Path, nodes: u16, gateways: u16, level: Level) -> anyhow::Result<Settled> {
+        let wanted = Wanted { level, ..Wanted::dev(nodes) };
         match self {
             Network::Namespaces(namespaces) => {
                 let mut nodes = prepare(dir, Wanted { peers: Some(namespaces::address), ..wanted })?;
