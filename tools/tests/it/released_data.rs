@@ -45,6 +45,19 @@ fixture_tests! {
     level_1 = "v1-full";
 }
 
+#[test]
+fn a_cluster_of_the_first_release_gives_the_same_answers_after_its_upgrade() {
+    let fixture = unpack("v1-full", "cluster");
+    let mut house = empty_house();
+    house.data_at(&fixture.path().join("data"));
+    move_to_free_ports(&house.data());
+    let cluster = DevCluster::start(house, &["-n", "3", "--plain"]);
+    let upgrade = cluster.house.admin(&["cluster", "upgrade"]).remove(0);
+    assert_eq!((&upgrade["from_level"], &upgrade["upgraded"]), (&1.into(), &true.into()));
+    assert_exports(&cluster.house, &fixture.path().join("data.jsonl"));
+    assert_answers(&cluster.house, fixture.path(), ALL_ROUNDS);
+}
+
 const LAYOUTS: [&str; 2] = ["node", "cluster"];
 /// Backups and exports were taken before the last round.
 const SAVED_ROUNDS: u64 = 2;
