@@ -25,8 +25,8 @@ mod unsealed;
 pub use error::{Error, Result};
 pub use journal::{
     Completion, Entry, EntryKind, Executor, Journal, JournalBlock, JournalDamage, JournalFile, JournalFileRole,
-    JournalFrame, JournalInspection, JournalOptions, JournalReplay, JournalUsage, Refused, ShardLog, SteppedWriter,
-    TornBlock, Vote, WriterNext,
+    JournalFrame, JournalInspection, JournalMemory, JournalOptions, JournalReplay, JournalUsage, Refused, ShardLog,
+    SteppedWriter, TornBlock, Vote, WriterNext,
 };
 pub use lifetime::Lifetime;
 pub use manifest::{CHECKPOINT_STATE_BYTES_MAX, Checkpoint, Manifest};

@@ -41,6 +41,7 @@ pub use rpc::{
 pub use runtime::{Machine, Simulation};
 pub use sealed_history::{sealed_history, sealed_level, sealed_level_of};
 pub use shard::{
-    Capacity, CompactPlan, Cut, Pause, PendingReason, PendingReplica, PipelineSlot, Proposal, ProposalResult, Record,
-    Sequencer, SequencerOptions, Shard, ShardStatus, Startup, Survey, TailBatch, TailReader, TailStep,
+    CacheLimit, Capacity, CompactPlan, Cut, MemoryBudget, MemoryUsage, Pause, PendingReason, PendingReplica,
+    PipelineSlot, Pressure, Proposal, ProposalResult, Record, Sequencer, SequencerOptions, Shard, ShardStatus, Startup,
+    Survey, TailBatch, TailReader, TailStep,
 };

@@ -205,8 +205,13 @@ impl Tails {
             whereabouts.gaps.open(id);
             let (hub, dispatched, whereabouts) = (Mutex::new(Hub::new(id)), from.0.into(), Arc::clone(&whereabouts));
             let tail = Arc::new(ShardTail { id, shard: Arc::clone(shard), whereabouts, hub, dispatched, joining });
-            let dispatcher =
-                dispatcher::run(Arc::clone(&tail), shard.tail(from), joins, Arc::clone(&sinks), stopped.clone());
+            let dispatcher = dispatcher::run(
+                Arc::clone(&tail),
+                shard.tail(from).with_priority(),
+                joins,
+                Arc::clone(&sinks),
+                stopped.clone(),
+            );
             tasks.push(tokio::spawn(dispatcher));
             tails.push(tail);
         }

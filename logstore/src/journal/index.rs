@@ -84,6 +84,11 @@ impl EntryIndex {
         self.frame_bytes
     }
 
+    /// Bytes of memory that the index has allocated.
+    pub fn memory_bytes(&self) -> usize {
+        self.locations.capacity() * size_of::<Location>()
+    }
+
     /// Adds the entry `index`, which must follow the last one if there is one.
     pub fn push(&mut self, index: LogIndex, location: Location) {
         if self.locations.is_empty() {

@@ -24,6 +24,7 @@ mod held;
 mod hole;
 mod index;
 mod inspect;
+mod memory;
 mod options;
 mod position;
 mod queue;
@@ -54,6 +55,7 @@ pub use held::JournalUsage;
 pub use inspect::{
     JournalBlock, JournalFile, JournalFileRole, JournalFrame, JournalInspection, JournalReplay, TornBlock,
 };
+pub use memory::JournalMemory;
 pub use options::JournalOptions;
 pub use shard_log::{Entry, EntryKind, ShardLog, Vote};
 pub use writer::WriterNext;

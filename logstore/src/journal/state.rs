@@ -105,6 +105,7 @@ impl State {
     #[must_use]
     pub fn evict(&mut self, bytes_max: usize) -> Vec<Entry> {
         let State { cache, shards, .. } = self;
+        let bytes_max = cache.limit.unwrap_or(bytes_max);
         let mut evicted = Vec::new();
         cache.evict(bytes_max, |shard, index| State::is_synced(shards, shard, index), &mut evicted);
         evicted

@@ -21,7 +21,12 @@ pub(crate) struct TailCache {
     order: VecDeque<Append>,
     entries: usize,
     bytes: usize,
+    /// Replaces the configured bound once a memory budget has set it.
+    pub limit: Option<usize>,
 }
+
+/// A queue with this capacity or less is never shrunk.
+const SPARE_ENTRIES: usize = 256;
 
 /// So many appends whose entries are gone are remembered at least, so that forgetting them costs little each.
 const GONE_APPENDS_MIN: usize = 64;
@@ -111,6 +116,20 @@ impl TailCache {
         }
     }
 
+    /// Bytes of the cached entries.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Frees queue capacity that a burst has left behind.
+    pub fn shrink(&mut self) {
+        if self.order.len() > 2 * self.entries + GONE_APPENDS_MIN {
+            self.forget_gone_appends();
+        }
+        shrink(&mut self.order);
+        self.shards.values_mut().for_each(shrink);
+    }
+
     /// Takes out the oldest appends until at most `bytes_max` are left, or one comes that is not synced. The
     /// caller drops them where no lock is held.
     pub fn evict(&mut self, bytes_max: usize, synced: impl Fn(ShardId, LogIndex) -> bool, out: &mut Vec<Entry>) {
@@ -127,6 +146,13 @@ impl TailCache {
             }
             self.order.pop_front();
         }
+    }
+}
+
+fn shrink<T>(queue: &mut VecDeque<T>) {
+    let needed = queue.len().max(SPARE_ENTRIES);
+    if queue.capacity() / 4 > needed {
+        queue.shrink_to(2 * needed);
     }
 }
 

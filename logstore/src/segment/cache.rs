@@ -93,6 +93,11 @@ impl BlockCache {
         }
     }
 
+    /// Changes the capacity, and evicts down to it.
+    pub fn set_capacity(&self, bytes: u64) {
+        self.blocks.set_capacity(bytes);
+    }
+
     /// What it has done so far.
     pub fn figures(&self) -> CacheFigures {
         let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);

@@ -19,6 +19,7 @@ use crate::raft::ticker::Ticker;
 use crate::rpc::{Answering, NodeLevel, Peering, Places, Questions, Tonic, Us};
 use crate::runtime::{self, Task};
 use crate::shard::cut::Cutter;
+use crate::shard::memory::Memory;
 use crate::shard::nodes::Nodes;
 use crate::shard::opening::{Opening, Others};
 use crate::shard::replicas::Replicas;
@@ -53,6 +54,7 @@ pub(super) struct Running {
     pub(super) answering: Option<Answering>,
     /// The others, if there are any.
     pub(super) nodes: Option<Arc<Nodes>>,
+    pub(super) memory: Memory,
 }
 
 impl Sequencer {

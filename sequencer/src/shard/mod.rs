@@ -17,6 +17,7 @@ mod levels;
 mod look;
 mod look_up;
 mod media;
+mod memory;
 mod nodes;
 mod opening;
 mod outbox;
@@ -58,6 +59,7 @@ pub use cut::Cut;
 pub(crate) use effect_gate::Hold;
 pub use handle::Shard;
 pub use host::Sequencer;
+pub use memory::{CacheLimit, MemoryBudget, MemoryUsage, Pressure};
 #[cfg(test)]
 pub(crate) use opening::Others;
 pub(crate) use plan::even_table;

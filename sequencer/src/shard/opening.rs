@@ -127,6 +127,7 @@ impl Opening {
         started.sort_by_key(|started| started.core.shard());
         let plan = self.plan(&started);
         let mut running = Running { replicas: self.others.replicas.clone(), ..Running::default() };
+        running.memory.blocks = Some(self.cache.clone());
         let shards: Vec<Arc<Shard>> = started.into_iter().map(|s| self.propose(s, &mut running)).collect();
         for shard in &shards {
             plan.initialize(shard).await?;

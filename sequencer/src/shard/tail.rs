@@ -80,6 +80,10 @@ struct Ring {
     batches: VecDeque<(Arc<TailBatch>, usize)>,
     bytes: usize,
     bytes_max: usize,
+    /// The memory budget's limit. It applies only to entries that the reader with priority has read.
+    share_bytes: usize,
+    /// How far that reader has read, if there is one.
+    priority_read: Option<LogIndex>,
     /// The entry before the first one kept.
     floor: LogIndex,
     stopped: bool,
@@ -88,7 +92,15 @@ struct Ring {
 impl Tail {
     /// An empty tail that keeps at most `bytes_max`.
     pub(crate) fn new(bytes_max: usize) -> Tail {
-        let ring = Ring { batches: VecDeque::new(), bytes: 0, bytes_max, floor: LogIndex(0), stopped: false };
+        let ring = Ring {
+            batches: VecDeque::new(),
+            bytes: 0,
+            bytes_max,
+            share_bytes: usize::MAX,
+            priority_read: None,
+            floor: LogIndex(0),
+            stopped: false,
+        };
         Tail { kept: Arc::new(Kept { ring: Mutex::new(ring), grown: Notify::new() }) }
     }
 
@@ -107,6 +119,24 @@ impl Tail {
         self.kept.ring.lock().forget_upto(index);
     }
 
+    /// Bytes of the entries that are kept, and how many of them exceed the tail's share.
+    pub(crate) fn bytes(&self) -> (usize, usize) {
+        let ring = self.kept.ring.lock();
+        (ring.bytes, ring.bytes.saturating_sub(ring.share_bytes))
+    }
+
+    /// Keeps `share_bytes` from now on, and up to `bytes_max` while the reader with priority needs them. Frees capacity
+    /// that a burst has left behind.
+    pub(crate) fn limit(&self, share_bytes: usize, bytes_max: usize) {
+        let mut ring = self.kept.ring.lock();
+        (ring.share_bytes, ring.bytes_max) = (share_bytes, bytes_max);
+        ring.evict();
+        let needed = ring.batches.len().max(BATCHES_PER_STEP);
+        if ring.batches.capacity() / 4 > needed {
+            ring.batches.shrink_to(2 * needed);
+        }
+    }
+
     /// Tells waiting readers that there is more.
     pub(crate) fn wake(&self) {
         self.kept.grown.notify_waiters();
@@ -120,7 +150,7 @@ impl Tail {
 
     /// A reader of everything above `after`.
     pub(crate) fn reader(&self, after: LogIndex) -> TailReader {
-        TailReader { kept: self.kept.clone(), after }
+        TailReader { kept: self.kept.clone(), after, has_priority: false }
     }
 }
 
@@ -133,9 +163,18 @@ impl Ring {
         let bytes = batch.bytes();
         self.bytes += bytes;
         self.batches.push_back((batch, bytes));
-        while self.bytes > self.bytes_max && self.batches.len() > 1 {
+        self.evict();
+    }
+
+    fn evict(&mut self) {
+        while self.is_too_large() && self.batches.len() > 1 {
             self.forget_oldest();
         }
+    }
+
+    fn is_too_large(&self) -> bool {
+        let is_oldest_read = || self.priority_read.is_none_or(|read| read > self.floor);
+        self.bytes > self.bytes_max || (self.bytes > self.share_bytes && is_oldest_read())
     }
 
     fn forget_oldest(&mut self) {
@@ -174,9 +213,27 @@ impl Ring {
 pub struct TailReader {
     kept: Arc<Kept>,
     after: LogIndex,
+    has_priority: bool,
+}
+
+impl Drop for TailReader {
+    fn drop(&mut self) {
+        if self.has_priority {
+            self.kept.ring.lock().priority_read = None;
+        }
+    }
 }
 
 impl TailReader {
+    /// Keeps the memory budget from evicting entries before this reader has them; the tail's configured size still
+    /// holds. For one reader of a shard: the one that delivers to connections.
+    #[must_use]
+    pub fn with_priority(mut self) -> TailReader {
+        self.has_priority = true;
+        self.kept.ring.lock().priority_read = Some(self.after);
+        self
+    }
+
     /// The next step; waits for one. `None` when the shard has stopped. Safe to cancel: nothing is lost.
     pub async fn next(&mut self) -> Option<TailStep> {
         loop {
@@ -201,7 +258,10 @@ impl TailReader {
 
     fn look(&mut self) -> Look {
         let (step, stopped) = {
-            let ring = self.kept.ring.lock();
+            let mut ring = self.kept.ring.lock();
+            if self.has_priority {
+                ring.priority_read = Some(self.after);
+            }
             (ring.step(self.after), ring.stopped)
         };
         match step {
@@ -301,6 +361,23 @@ mod tests {
         let Some(TailStep::Reset { floor }) = reader.try_next() else { panic!("expected a reset") };
         assert!(floor.0 >= 6, "{floor}");
         assert_eq!(indexes(reader.try_next()), (floor.0 + 1..=10).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn the_budget_evicts_only_what_the_reader_with_priority_has_read() {
+        let tail = Tail::new(1 << 20);
+        tail.limit(3_000, 1 << 20);
+        let mut reader = tail.reader(LogIndex(0)).with_priority();
+        (1..=10).for_each(|i| tail.push(batch(i, 800)));
+        assert_eq!(indexes(reader.try_next()), (1..=10).collect::<Vec<_>>());
+        assert!(reader.try_next().is_none());
+        tail.push(batch(11, 800));
+        assert!(tail.bytes().0 <= 3_000);
+        tail.push(batch(12, 2 << 20));
+        assert!(
+            matches!(reader.try_next(), Some(TailStep::Reset { floor: LogIndex(11) })),
+            "the configured size holds"
+        );
     }
 
     #[test]

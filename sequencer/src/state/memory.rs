@@ -4,10 +4,63 @@
 
 use std::sync::Arc;
 
+use logstore::id::TimeMs;
+
 use super::{Brought, Key, ShardState, index};
 use crate::store::{Row, StateSource};
 
+/// Estimates of the memory that a shard's state holds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct StateMemory {
+    /// Message ids in the dedup window, and those that wait for their segment.
+    pub(crate) dedup_bytes: u64,
+    /// Rows written since the last Seal.
+    pub(crate) written_row_bytes: u64,
+    /// All other rows, and free room in their tables.
+    pub(crate) cached_row_bytes: u64,
+}
+
 impl ShardState {
+    /// The memory that the state holds now.
+    pub(crate) fn memory(&self) -> StateMemory {
+        let tables = [
+            self.conversations.memory_bytes(),
+            self.members.memory_bytes(),
+            self.users.memory_bytes(),
+            self.names.memory_bytes(),
+            self.relations.memory_bytes(),
+            self.tokens.memory_bytes(),
+            self.changes.memory_bytes(),
+            self.reactors.memory_bytes(),
+            self.media.memory_bytes(),
+            self.uploads.memory_bytes(),
+        ];
+        let written: usize = tables.iter().map(|(written, _)| written).sum();
+        let all: usize = tables.iter().map(|(_, all)| all).sum();
+        StateMemory {
+            dedup_bytes: self.dedup.memory_bytes(),
+            written_row_bytes: written as u64,
+            cached_row_bytes: all.saturating_sub(written) as u64,
+        }
+    }
+
+    /// The log time after which the next entry moves the oldest ids out of the dedup window; `None` if no generation
+    /// that has ended holds any.
+    pub(crate) fn dedup_expiry(&self) -> Option<TimeMs> {
+        self.dedup.expiry()
+    }
+
+    /// Whether [`ShardState::compact_dedup`] has work to do.
+    pub(crate) fn can_compact_dedup(&self) -> bool {
+        self.dedup.can_compact(self.released)
+    }
+
+    /// Frees ids that have left the dedup window and are in published segments, and shrinks their index by one step. The
+    /// window itself does not change.
+    pub(crate) fn compact_dedup(&mut self) {
+        self.dedup.compact(self.released);
+    }
+
     /// Sealed rows are kept in memory only as far as they take about this many bytes. Every table has a share: a send looks at a
     /// conversation and, in groups, a member; the rest is for who signs in and where he is, who meets whom, and what becomes of messages.
     pub fn keep_at_most(&mut self, bytes: usize) {

@@ -120,6 +120,7 @@ pub(crate) use look::{MembersRun, SealedMembers};
 pub(crate) use made::{AskedBy, asked_by, repeated};
 pub use media::{MediaRow, UploadsRow};
 pub use member::{Interval, MemberRow, MembershipBody, Role};
+pub(crate) use memory::StateMemory;
 pub use own::OwnRow;
 pub use person::{Contact, Friendship, Person, Profile, Standing, WhoMayWrite, WhoSees};
 pub use personal::PersonalRow;

@@ -63,6 +63,14 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         self.sweeper.bytes_max = bytes;
     }
 
+    /// Bytes of the rows written since the last Seal, and bytes allocated for all layers. Neither includes what rows
+    /// hold on the heap.
+    pub(crate) fn memory_bytes(&self) -> (usize, usize) {
+        let layers = self.frozen.iter().map(Arc::as_ref).chain(&self.spare).chain([&self.current]);
+        let below = self.base.allocated_bytes() + self.loaded.allocated_bytes();
+        (self.current.row_bytes(), layers.map(Sharded::allocated_bytes).sum::<usize>() + below)
+    }
+
     /// Whether a row was ever let go of.
     pub fn has_evicted(&self) -> bool {
         self.sweeper.has_evicted

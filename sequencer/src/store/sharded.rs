@@ -173,6 +173,16 @@ impl<K: Eq, V> Sharded<K, V> {
         if part < half && part + half >= self.parts.len() { half } else { self.round }
     }
 
+    /// Bytes that its tables have allocated, without what rows hold on the heap.
+    pub fn allocated_bytes(&self) -> usize {
+        self.parts.iter().map(HashTable::allocation_size).sum()
+    }
+
+    /// Bytes of the rows themselves, without what they hold on the heap.
+    pub fn row_bytes(&self) -> usize {
+        self.parts.iter().map(HashTable::len).sum::<usize>() * size_of::<(K, V)>()
+    }
+
     /// Whether its memory is worth keeping for as many rows.
     pub fn is_well_used(&self) -> bool {
         let sum = |of: fn(&HashTable<(K, V)>) -> usize| self.parts.iter().map(of).sum::<usize>();

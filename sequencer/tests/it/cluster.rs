@@ -3,6 +3,7 @@
 mod cuts;
 mod garbage;
 mod levels;
+mod memory;
 
 use std::sync::Arc;
 use std::time::Duration;

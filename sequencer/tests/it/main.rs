@@ -16,6 +16,7 @@ mod shard_damage;
 mod shard_erasing;
 mod shard_faults;
 mod shard_keeping;
+mod shard_memory;
 mod shard_merging;
 mod shard_merging_crash;
 mod shard_outbox;

@@ -51,6 +51,8 @@ pub(crate) struct Proposer {
     queued_commands: Arc<AtomicUsize>,
     queued_bytes: AtomicUsize,
     in_flight: AtomicUsize,
+    /// Whether the memory budget is exhausted.
+    out_of_memory: AtomicBool,
     /// Whether the task sleeps because there is nothing to propose.
     idle: AtomicBool,
     wake: Notify,
@@ -116,6 +118,7 @@ impl Proposer {
             queued_commands,
             queued_bytes: AtomicUsize::new(0),
             in_flight: AtomicUsize::new(0),
+            out_of_memory: AtomicBool::new(false),
             idle: AtomicBool::new(false),
             wake: Notify::new(),
             news: Mutex::default(),
@@ -128,12 +131,27 @@ impl Proposer {
         self.limits.unsealed_bytes_max
     }
 
+    /// Bytes of the commands that wait.
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.queued_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Starts or stops refusing new messages for lack of memory.
+    pub(crate) fn set_out_of_memory(&self, is_out: bool) {
+        self.out_of_memory.store(is_out, Ordering::Relaxed);
+    }
+
     /// Queues a proposal, or refuses it at once.
     pub(crate) fn propose(&self, proposal: Proposal) {
         let Proposal { commands, pipeline, reply } = proposal;
         let reply = Reply::new(reply, commands.len());
         if commands.is_empty() {
             return reply.send(Vec::new());
+        }
+        if self.out_of_memory.load(Ordering::Relaxed) && commands.iter().any(adds_messages) {
+            self.refused.increment(1);
+            metrics::counter!("skein_memory_refused_total").increment(commands.len() as u64);
+            return reply.refuse(Capacity::QueueFull);
         }
         let bytes = commands.iter().map(encoded_len).sum();
         if !self.reserve(commands.len(), bytes) {
@@ -205,6 +223,11 @@ impl Proposer {
     fn tell(&self, news: impl IntoIterator<Item = News>) {
         self.news.lock().extend(news);
     }
+}
+
+/// The commands that fill memory in bulk. Sign-ins, receipts and everything that frees memory go on without them.
+fn adds_messages(command: &Command) -> bool {
+    matches!(command, Command::Send(_) | Command::Edit(_) | Command::React(_) | Command::Import(_))
 }
 
 impl Queue {

@@ -21,11 +21,17 @@ use crate::store::{ask_for, class_of};
 const PARTS: usize = 2048;
 /// Entries of a line.
 const LINE_LEN: usize = 8;
+/// Parts that one step of shrinking rebuilds: about a millisecond at 10 million ids.
+const SHRINK_PARTS: usize = 64;
 
 /// Positions by hash. A position is that of an id in the sequence, cut to its lower 32 bits.
 #[derive(Debug)]
 pub(super) struct Index {
     parts: Vec<Part>,
+    /// Lines of all parts.
+    lines: usize,
+    /// The part that is shrunk next; 0 unless a pass is under way.
+    shrink_next: usize,
 }
 
 #[derive(Debug, Default)]
@@ -47,7 +53,7 @@ const _: () = assert!(size_of::<Line>() == 64, "a look is one cache line");
 
 impl Index {
     pub fn new() -> Index {
-        Index { parts: (0..PARTS).map(|_| Part::default()).collect() }
+        Index { parts: (0..PARTS).map(|_| Part::default()).collect(), lines: 0, shrink_next: 0 }
     }
 
     /// Asks memory for the line in which [`Index::find`] will begin and [`Index::insert`] will most likely end.
@@ -91,9 +97,34 @@ impl Index {
         let number = class_of(hash, PARTS);
         let part = &mut self.parts[number];
         if part.len >= part.len_max() {
+            self.lines -= part.lines.len();
             part.make_room(number, is_held);
+            self.lines += part.lines.len();
         }
         part.insert(tag_of(hash), position);
+    }
+
+    /// Lines of all parts.
+    #[cfg(test)]
+    pub fn lines(&self) -> usize {
+        self.lines
+    }
+
+    /// Whether the index should shrink: it has a line for each of the `held` ids, where a quarter of that is enough,
+    /// or a pass is under way.
+    pub fn is_oversized(&self, held: usize) -> bool {
+        self.shrink_next > 0 || self.lines > held + 4 * PARTS
+    }
+
+    /// Rebuilds the next few parts without the positions that `is_held` denies, each as small as it can be.
+    pub fn shrink_step(&mut self, is_held: impl Fn(u32) -> bool) {
+        for number in self.shrink_next..self.shrink_next + SHRINK_PARTS {
+            let part = &mut self.parts[number];
+            self.lines -= part.lines.len();
+            part.shrink(number, &is_held);
+            self.lines += part.lines.len();
+        }
+        self.shrink_next = (self.shrink_next + SHRINK_PARTS) % PARTS;
     }
 }
 
@@ -136,6 +167,20 @@ impl Part {
         for (tag, position) in entries() {
             self.insert(tag, position);
         }
+    }
+
+    /// Builds the table anew without what is no longer held, at most half full.
+    fn shrink(&mut self, number: usize, is_held: impl Fn(u32) -> bool) {
+        let old = std::mem::take(self);
+        let entries = || old.lines.iter().flat_map(Line::entries).filter(|(_, position)| is_held(*position));
+        let held = entries().count();
+        if held == 0 {
+            return;
+        }
+        let fits = |doublings: &u32| lines_of(number, *doublings) * LINE_LEN / 2 >= held;
+        self.doublings = (0..old.doublings).find(fits).unwrap_or(old.doublings);
+        self.lines = vec![Line::FREE; lines_of(number, self.doublings)];
+        entries().for_each(|(tag, position)| self.insert(tag, position));
     }
 }
 

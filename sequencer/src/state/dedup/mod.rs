@@ -17,6 +17,7 @@
 
 mod accepted;
 mod index;
+mod memory;
 mod window;
 
 use std::collections::VecDeque;

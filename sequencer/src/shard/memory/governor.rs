@@ -1,0 +1,239 @@
+//! Measures the shards' memory and carries out what the policy decides.
+//!
+//! Invariants: a shard has at most one proposal of the governor under way, and no measurement waits for one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use logstore::Journal;
+use logstore::id::LogIndex;
+use logstore::segment::BlockCache;
+use parking_lot::Mutex;
+
+use super::policy::{Decision, Policy, ShardLoad};
+use super::{CacheLimit, MemoryBudget, MemoryUsage, Pressure};
+use crate::Command;
+use crate::runtime::{self, Instant};
+use crate::shard::Shard;
+use crate::state::StateMemory;
+
+/// Time between measurements. At 400,000 messages a second, 15 MB arrive meanwhile.
+const TICK: Duration = Duration::from_millis(250);
+/// A record's slot of 40 bytes in a vector that doubles, and its share of its conversation's row.
+const UNSEALED_RECORD_BYTES: u64 = 64;
+/// A follower with more entries to apply may have a Seal among them.
+const LAG_ENTRIES_MAX: u64 = 256;
+/// A shard with traffic moves its dedup window by itself within this time.
+const EXPIRY_GRACE_MS: u64 = 2_000;
+/// A smaller dedup window is not worth an entry in the log, unless memory is short.
+const DEDUP_BYTES_WORTH_A_PROBE: u64 = 64 << 10;
+/// The wait after a proposal was refused.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// Enforces the budget of one node.
+pub(super) struct Governor {
+    policy: Policy,
+    shards: Vec<Watched>,
+    journal: Journal,
+    blocks: Arc<BlockCache>,
+    usage: Arc<Mutex<MemoryUsage>>,
+    /// Each ends with the position of its shard.
+    proposals: FuturesUnordered<BoxFuture<'static, usize>>,
+}
+
+/// A shard, and what is remembered of it between measurements.
+struct Watched {
+    shard: Arc<Shard>,
+    /// The open generation, and when it was last seen without records.
+    generation: (u64, Instant),
+    /// When old entries next leave its tail.
+    ages_at: Instant,
+    /// The last entry applied when they last did.
+    aged_upto: LogIndex,
+    is_proposing: bool,
+}
+
+impl Governor {
+    pub(super) fn new(
+        budget: MemoryBudget,
+        shards: Vec<Arc<Shard>>,
+        journal: Journal,
+        blocks: Arc<BlockCache>,
+        usage: Arc<Mutex<MemoryUsage>>,
+    ) -> Governor {
+        let now = Instant::now_here();
+        let (period, count) = (budget.turnover / 2, shards.len() as u32);
+        let watch = |(shard, at): (Arc<Shard>, u32)| {
+            // One shard after another, so that no tick frees the entries of all.
+            let (ages_at, aged_upto) = (now + period + period * at / count, shard.applied());
+            Watched { shard, generation: (0, now), ages_at, aged_upto, is_proposing: false }
+        };
+        let (policy, shards) = (Policy::new(budget), shards.into_iter().zip(0..).map(watch).collect());
+        Governor { policy, shards, journal, blocks, usage, proposals: FuturesUnordered::new() }
+    }
+
+    /// Runs until all shards have stopped.
+    pub(super) async fn run(mut self) {
+        let Some(first) = self.shards.first().map(|watched| watched.shard.clone()) else { return };
+        loop {
+            // A shard that stops gives this signal, so that a shutdown does not wait for the next tick.
+            let mut woken = std::pin::pin!(first.core.sealing().published_signal().notified());
+            woken.as_mut().enable();
+            if self.shards.iter().all(|watched| watched.shard.is_stopped()) {
+                return;
+            }
+            self.tick(Instant::now_here());
+            let (proposals, shards) = (&mut self.proposals, &mut self.shards);
+            let answers = async {
+                while let Some(at) = proposals.next().await {
+                    shards[at].is_proposing = false;
+                }
+                woken.await;
+            };
+            let _ = runtime::within(runtime::until_next(TICK), answers).await;
+        }
+    }
+
+    fn tick(&mut self, now: Instant) {
+        self.evict_old_entries(now);
+        let (mut usage, loads) = self.measure(now);
+        let resident = (self.policy.budget().resident_bytes)();
+        let decision = self.policy.decide(&usage, resident, &loads);
+        self.carry_out(&decision);
+        self.expire_dedup_windows(decision.pressure);
+        usage.pressure = decision.pressure;
+        let before = std::mem::replace(&mut *self.usage.lock(), usage);
+        report(&usage, before.pressure, &self.journal);
+    }
+
+    fn measure(&mut self, now: Instant) -> (MemoryUsage, Vec<ShardLoad>) {
+        let journal = self.journal.memory();
+        let mut usage = MemoryUsage {
+            journal_index: journal.index_bytes,
+            journal_cache: journal.cache_bytes,
+            block_cache: self.blocks.figures().bytes,
+            ..MemoryUsage::default()
+        };
+        let loads = self.shards.iter_mut().map(|watched| watched.measure(now, &mut usage)).collect();
+        (usage, loads)
+    }
+
+    fn carry_out(&mut self, decision: &Decision) {
+        let length = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
+        self.journal.limit_cache(length(decision.journal_cache_bytes));
+        self.blocks.set_capacity(decision.block_cache_bytes);
+        let (CacheLimit::AtMost(tail_bytes_max) | CacheLimit::Fixed(tail_bytes_max)) = self.policy.budget().tail;
+        for (watched, tail_bytes) in self.shards.iter().zip(&decision.tail_bytes) {
+            watched.shard.core.tail().limit(length(*tail_bytes), length(tail_bytes_max));
+            watched.shard.proposer.set_out_of_memory(decision.pressure == Pressure::Refusing);
+        }
+        metrics::counter!("skein_memory_seals_total").increment(decision.seals.len() as u64);
+        decision.seals.iter().for_each(|at| self.propose(*at, Command::Seal));
+    }
+
+    /// Empties the tails, and the journal's cache of sealed entries, after a burst. Nothing newer would push them out.
+    fn evict_old_entries(&mut self, now: Instant) {
+        let MemoryBudget { tail, journal_cache, turnover, .. } = *self.policy.budget();
+        let due = self.shards.iter_mut().filter(|watched| watched.ages_at <= now);
+        for Watched { shard, ages_at, aged_upto, .. } in due {
+            *ages_at = now + turnover / 2;
+            let old = std::mem::replace(aged_upto, shard.applied());
+            if let CacheLimit::AtMost(_) = tail {
+                shard.core.tail().forget_upto(old);
+            }
+            if let (CacheLimit::AtMost(_), Some(sealed)) = (journal_cache, shard.core.sealing().checkpoint()) {
+                self.journal.evict_upto(shard.id(), old.min(sealed.index()));
+            }
+        }
+    }
+
+    /// The dedup window moves only with the log's time, so a shard without traffic needs an entry to free its ids.
+    fn expire_dedup_windows(&mut self, pressure: Pressure) {
+        let is_short = pressure >= Pressure::Sealing;
+        for at in 0..self.shards.len() {
+            if self.shards[at].has_expired_ids(is_short) {
+                self.propose(at, Command::Probe);
+            }
+        }
+    }
+
+    fn propose(&mut self, at: usize, command: Command) {
+        self.shards[at].is_proposing = true;
+        let shard = self.shards[at].shard.clone();
+        let proposal = async move {
+            let is_probe = matches!(command, Command::Probe);
+            // A probe that is taken may still not move the log's time far enough, if the leader's clock is behind.
+            if shard.execute(command).await.is_err() || is_probe {
+                runtime::sleep(RETRY_AFTER).await;
+            }
+            at
+        };
+        self.proposals.push(proposal.boxed());
+    }
+}
+
+impl Watched {
+    /// Adds the shard's memory to `usage`.
+    fn measure(&mut self, now: Instant, usage: &mut MemoryUsage) -> ShardLoad {
+        let Watched { shard, generation, .. } = self;
+        let (number, memory, unsealed_records, can_compact) =
+            shard.read(|state, records| (state.generation(), state.memory(), records.len(), state.can_compact_dedup()));
+        if can_compact {
+            shard.core.with_state(|state| state.compact_dedup());
+        }
+        if number != generation.0 || unsealed_records == 0 {
+            *generation = (number, now);
+        }
+        let StateMemory { dedup_bytes, written_row_bytes, cached_row_bytes } = memory;
+        let unsealed_bytes = unsealed_records * UNSEALED_RECORD_BYTES + written_row_bytes;
+        let (kept, undelivered) = shard.core.tail().bytes();
+        let tail_bytes = (kept - undelivered) as u64;
+        usage.dedup += dedup_bytes;
+        usage.unsealed += unsealed_bytes;
+        usage.queues += (shard.proposer.queued_bytes() + undelivered) as u64;
+        usage.rows += cached_row_bytes;
+        usage.tails += tail_bytes;
+        let (leads, age) = (shard.leads(), now - generation.1);
+        let is_sealing = shard.core.sealing().published() + 1 < number;
+        let can_seal = !is_sealing && !self.is_proposing && !self.lags();
+        ShardLoad { leads, can_seal, unsealed_records, unsealed_bytes, age, tail_bytes }
+    }
+
+    fn lags(&self) -> bool {
+        let shard = &self.shard;
+        shard.journal.last_index(shard.id()).0.saturating_sub(shard.applied().0) > LAG_ENTRIES_MAX
+    }
+
+    /// Whether this node should propose an entry to move the dedup window. A follower does so only if memory is short.
+    fn has_expired_ids(&self, is_short: bool) -> bool {
+        let Some(expiry) = self.shard.read(|state, _| state.dedup_expiry()) else { return false };
+        if self.is_proposing || self.shard.now().0 <= expiry.0.saturating_add(EXPIRY_GRACE_MS) || self.lags() {
+            return false;
+        }
+        let is_large = || self.shard.read(|state, _| state.memory().dedup_bytes) >= DEDUP_BYTES_WORTH_A_PROBE;
+        is_short || (self.shard.leads() && is_large())
+    }
+}
+
+fn report(usage: &MemoryUsage, before: Pressure, journal: &Journal) {
+    for (part, bytes) in usage.parts() {
+        metrics::gauge!("skein_memory_used_bytes", "part" => part).set(bytes as f64);
+    }
+    metrics::gauge!("skein_memory_pressure").set(f64::from(usage.pressure as u8));
+    let files = journal.usage();
+    let file_count = (files.files + files.files_ready) as u64;
+    metrics::gauge!("skein_journal_disk_bytes").set((file_count * files.file_bytes) as f64);
+    match (before == Pressure::Refusing, usage.pressure == Pressure::Refusing) {
+        (false, true) => tracing::warn!(
+            dedup_bytes = usage.dedup,
+            unsealed_bytes = usage.unsealed,
+            queued_bytes = usage.queues,
+            "the memory budget is exhausted: new messages are refused with busy; raise process.memory for this load"
+        ),
+        (true, false) => tracing::info!("the memory budget has room again: new messages are accepted"),
+        _ => {}
+    }
+}

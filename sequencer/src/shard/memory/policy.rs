@@ -1,0 +1,252 @@
+//! Decides what a memory budget does about one measurement. No clock and no I/O.
+//!
+//! Invariant: only memory that sealing and time will free leads to refusals, so they always end. The resident size of the
+//! process, which connections and the allocator also move, only shrinks caches.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use super::{CacheLimit, MemoryBudget, MemoryUsage, Pressure};
+
+/// A tail keeps a few entries of the largest size, so that its dispatcher does not lose its place.
+const TAIL_BYTES_MIN: u64 = 256 << 10;
+/// The journal's cache keeps what replication and apply are about to read; the block cache, the blocks of a few reads.
+const CACHE_BYTES_MIN: u64 = 4 << 20;
+/// A generation with fewer records is not worth a segment before `seal_age`, unless memory is short.
+const RECORDS_WORTH_SEALING: u64 = 1024;
+/// Turnover is this many times faster while memory is short.
+const HURRY: u32 = 6;
+
+/// One shard's measurement.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ShardLoad {
+    pub(super) leads: bool,
+    /// Whether a Seal would help: no earlier one is under way, and this replica is not far behind.
+    pub(super) can_seal: bool,
+    pub(super) unsealed_records: u64,
+    pub(super) unsealed_bytes: u64,
+    /// Time since the open generation got its first record.
+    pub(super) age: Duration,
+    pub(super) tail_bytes: u64,
+}
+
+/// What to do until the next measurement.
+#[derive(Debug)]
+pub(super) struct Decision {
+    pub(super) pressure: Pressure,
+    /// For each shard.
+    pub(super) tail_bytes: Vec<u64>,
+    pub(super) journal_cache_bytes: u64,
+    pub(super) block_cache_bytes: u64,
+    /// Positions of the shards to seal.
+    pub(super) seals: Vec<usize>,
+}
+
+/// A budget, and what it remembers between measurements.
+pub(super) struct Policy {
+    budget: MemoryBudget,
+    /// Bytes withheld from caches because the process was too large.
+    withheld: u64,
+    refusing: bool,
+}
+
+impl Policy {
+    pub(super) fn new(budget: MemoryBudget) -> Policy {
+        Policy { budget, withheld: 0, refusing: false }
+    }
+
+    pub(super) fn budget(&self) -> &MemoryBudget {
+        &self.budget
+    }
+
+    pub(super) fn decide(&mut self, usage: &MemoryUsage, resident: Option<u64>, shards: &[ShardLoad]) -> Decision {
+        self.follow_resident(resident);
+        let MemoryBudget { shared_bytes, tail, journal_cache, block_cache, .. } = self.budget;
+        // Refusals end a little below where they begin, so that they do not flap.
+        self.refusing = usage.pinned() > shared_bytes / 16 * if self.refusing { 13 } else { 14 };
+        let is_short = usage.pinned() > shared_bytes / 8 * 5;
+
+        let room = self.room_for_caches(usage);
+        let tail_bytes = tail_limits(tail, room / 8 * 3, shards);
+        let journal_cache_bytes = journal_cache.within(room / 4, CACHE_BYTES_MIN);
+        let block_cache_bytes = block_cache.within(room / 8 * 3, CACHE_BYTES_MIN);
+        let is_evicting = journal_cache.is_cut(journal_cache_bytes, usage.journal_cache)
+            || block_cache.is_cut(block_cache_bytes, usage.block_cache)
+            || shards.iter().zip(&tail_bytes).any(|(shard, limit)| tail.is_cut(*limit, shard.tail_bytes));
+
+        let may_seal = self.budget.seals_early || is_short;
+        let mut seals = if may_seal { largest(shards, self.unsealed_target(is_short)) } else { Vec::new() };
+        let pressure = match () {
+            () if self.refusing => Pressure::Refusing,
+            () if is_short || !seals.is_empty() => Pressure::Sealing,
+            () if is_evicting => Pressure::Evicting,
+            () => Pressure::None,
+        };
+        seals.extend((0..shards.len()).filter(|at| may_seal && self.is_old(&shards[*at], is_short)));
+        seals.sort_unstable();
+        seals.dedup();
+        Decision { pressure, tail_bytes, journal_cache_bytes, block_cache_bytes, seals }
+    }
+
+    /// Withholds quickly while the process is too large, and gives back slowly: freed memory leaves it with a delay.
+    fn follow_resident(&mut self, resident: Option<u64>) {
+        let Some(resident) = resident else { return };
+        let MemoryBudget { resident_bytes_max, shared_bytes, .. } = self.budget;
+        self.withheld = match resident.checked_sub(resident_bytes_max) {
+            Some(excess) => (self.withheld + excess / 4).min(shared_bytes),
+            None => self.withheld.saturating_sub((resident_bytes_max - resident) / 32),
+        };
+    }
+
+    /// Bytes for the caches whose sizes the budget decides.
+    fn room_for_caches(&self, usage: &MemoryUsage) -> u64 {
+        let MemoryBudget { shared_bytes, tail, journal_cache, block_cache, .. } = self.budget;
+        let caches = [(tail, usage.tails), (journal_cache, usage.journal_cache), (block_cache, usage.block_cache)];
+        let fixed = caches.into_iter().filter(|(limit, _)| matches!(limit, CacheLimit::Fixed(_)));
+        let taken = usage.pinned() + usage.rows + usage.journal_index + fixed.map(|(_, used)| used).sum::<u64>();
+        shared_bytes.saturating_sub(taken + self.withheld)
+    }
+
+    /// Bytes that the open generations of all shards may take together.
+    fn unsealed_target(&self, is_short: bool) -> u64 {
+        self.budget.shared_bytes / if is_short { 8 } else { 4 }
+    }
+
+    /// A follower waits twice as long, so that it asks only if its leader does not seal by itself.
+    fn is_old(&self, shard: &ShardLoad, is_short: bool) -> bool {
+        let (age_max, records_min) = match is_short {
+            true => (self.budget.turnover / HURRY, 1),
+            false => (self.budget.turnover, RECORDS_WORTH_SEALING),
+        };
+        let patience = if shard.leads { 1 } else { 2 };
+        shard.can_seal && shard.unsealed_records >= records_min * u64::from(patience) && shard.age >= age_max * patience
+    }
+}
+
+/// The largest generations, as many as bring the sum well below `target`. Those of other leaders are left to them until
+/// the sum is half as much again: with equal budgets they have sealed by then.
+fn largest(shards: &[ShardLoad], target: u64) -> Vec<usize> {
+    let mut open: Vec<usize> = (0..shards.len()).filter(|at| shards[*at].can_seal).collect();
+    let total: u64 = open.iter().map(|at| shards[*at].unsealed_bytes).sum();
+    if total <= target {
+        return Vec::new();
+    }
+    open.sort_by_key(|at| Reverse(shards[*at].unsealed_bytes));
+    let mut left = total;
+    let chosen = open.into_iter().take_while(|at| {
+        let is_needed = left > target / 4 * 3;
+        left -= shards[*at].unsealed_bytes;
+        is_needed
+    });
+    chosen.filter(|at| shards[*at].leads || total > target / 2 * 3).collect()
+}
+
+/// Every shard may have an equal part of `room`. Busy shards also share what the others do not use.
+fn tail_limits(limit: CacheLimit, room: u64, shards: &[ShardLoad]) -> Vec<u64> {
+    let equal = room / shards.len().max(1) as u64;
+    let is_busy = |shard: &&ShardLoad| shard.tail_bytes >= equal / 2;
+    let quiet_bytes: u64 = shards.iter().filter(|shard| !is_busy(shard)).map(|shard| shard.tail_bytes).sum();
+    let of_busy = room.saturating_sub(quiet_bytes) / shards.iter().filter(is_busy).count().max(1) as u64;
+    shards.iter().map(|shard| limit.within(if is_busy(&shard) { of_busy } else { equal }, TAIL_BYTES_MIN)).collect()
+}
+
+impl CacheLimit {
+    fn within(self, room: u64, bytes_min: u64) -> u64 {
+        match self {
+            CacheLimit::AtMost(bytes) => room.max(bytes_min).min(bytes),
+            CacheLimit::Fixed(bytes) => bytes,
+        }
+    }
+
+    /// Whether the cache is about full at a limit below its configured one.
+    fn is_cut(self, limit: u64, used: u64) -> bool {
+        matches!(self, CacheLimit::AtMost(bytes) if limit < bytes) && used >= limit / 8 * 7
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    fn policy() -> Policy {
+        Policy::new(MemoryBudget { resident_bytes_max: 400 * MIB, ..MemoryBudget::new(320 * MIB) })
+    }
+
+    fn led(unsealed_bytes: u64) -> ShardLoad {
+        let unsealed_records = unsealed_bytes / 64;
+        ShardLoad { leads: true, can_seal: true, unsealed_bytes, unsealed_records, ..ShardLoad::default() }
+    }
+
+    fn dedup(bytes: u64) -> MemoryUsage {
+        MemoryUsage { dedup: bytes, ..MemoryUsage::default() }
+    }
+
+    fn cache_bytes(decision: &Decision) -> u64 {
+        decision.tail_bytes.iter().sum::<u64>() + decision.journal_cache_bytes + decision.block_cache_bytes
+    }
+
+    #[test]
+    fn caches_give_way_first_then_shards_are_sealed_and_refusals_come_last() {
+        let shards = [ShardLoad { tail_bytes: 60 * MIB, age: Duration::from_secs(15), ..led(MIB) }; 2];
+        let mut policy = policy();
+        let mut at = |mib| policy.decide(&dedup(mib * MIB), None, &shards);
+        let evicting = at(120);
+        assert_eq!((evicting.pressure, cache_bytes(&evicting)), (Pressure::Evicting, 200 * MIB));
+        assert!(evicting.seals.is_empty());
+        let sealing = at(220);
+        assert_eq!((sealing.pressure, sealing.seals), (Pressure::Sealing, vec![0, 1]));
+        assert_eq!(at(281).pressure, Pressure::Refusing);
+        assert_eq!(at(270).pressure, Pressure::Refusing);
+        assert_eq!(at(259).pressure, Pressure::Sealing);
+    }
+
+    #[test]
+    fn the_largest_generations_are_sealed_and_a_follower_asks_later_than_a_leader() {
+        let seals = |leads, mib: [u64; 4]| {
+            let shards = mib.map(|mib| ShardLoad { leads, ..led(mib * MIB) });
+            policy().decide(&dedup(0), None, &shards).seals
+        };
+        assert!(seals(true, [10, 40, 10, 20]).is_empty());
+        assert_eq!(seals(true, [10, 40, 11, 20]), [1]);
+        assert!(seals(false, [10, 40, 11, 20]).is_empty());
+        assert_eq!(seals(false, [10, 50, 21, 40]), [1, 3]);
+    }
+
+    #[test]
+    fn a_busy_generation_is_sealed_after_a_minute_unless_the_operator_has_set_when() {
+        let old = |bytes| ShardLoad { age: Duration::from_secs(60), ..led(bytes) };
+        let shards = [old(MIB), old(1024), led(MIB), ShardLoad { can_seal: false, ..old(MIB) }];
+        assert_eq!(policy().decide(&dedup(0), None, &shards).seals, [0]);
+        let mut explicit = Policy::new(MemoryBudget { seals_early: false, ..MemoryBudget::new(320 * MIB) });
+        assert!(explicit.decide(&dedup(0), None, &shards).seals.is_empty());
+        assert_eq!(explicit.decide(&dedup(220 * MIB), None, &shards).seals, [0, 1], "but before refusing");
+    }
+
+    #[test]
+    fn a_process_that_is_too_large_loses_its_caches_for_a_while_and_refuses_nothing() {
+        let mut policy = policy();
+        let mut after = |mib| (0..200).map(|_| policy.decide(&dedup(0), Some(mib * MIB), &[led(0)])).last().unwrap();
+        let squeezed = after(500);
+        assert_eq!(cache_bytes(&squeezed), TAIL_BYTES_MIN + 2 * CACHE_BYTES_MIN);
+        assert_ne!(squeezed.pressure, Pressure::Refusing);
+        assert_eq!(cache_bytes(&after(300)), 320 * MIB);
+    }
+
+    #[test]
+    fn a_fixed_cache_keeps_its_size_and_the_others_pay_for_it() {
+        let budget = MemoryBudget { block_cache: CacheLimit::Fixed(999 * MIB), ..MemoryBudget::new(320 * MIB) };
+        let usage = MemoryUsage { block_cache: 900 * MIB, ..MemoryUsage::default() };
+        let decision = Policy::new(budget).decide(&usage, None, &[led(0)]);
+        assert_eq!((decision.block_cache_bytes, decision.journal_cache_bytes), (999 * MIB, CACHE_BYTES_MIN));
+        assert_ne!(decision.pressure, Pressure::Refusing);
+    }
+
+    #[test]
+    fn a_busy_shard_gets_the_tail_memory_that_quiet_ones_leave() {
+        let shards = [9, 1, 1, 0].map(|mib| ShardLoad { tail_bytes: mib * MIB, ..ShardLoad::default() });
+        let limits = tail_limits(CacheLimit::AtMost(64 * MIB), 40 * MIB, &shards);
+        assert_eq!(limits, [38 * MIB, 10 * MIB, 10 * MIB, 10 * MIB]);
+    }
+}

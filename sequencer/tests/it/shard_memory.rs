@@ -1,0 +1,100 @@
+//! Shards under a memory budget: caches shrink, generations are sealed early, and refusals come last and end.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use logstore::id::{ConversationId, SeqId};
+use sequencer::{Capacity, Clock, Command, MemoryBudget, MemoryUsage, Pressure, Send, SequencerOptions, SystemClock};
+
+use crate::world::{Hand, World, id_at, options, proposed, stored, text, text_with_id, until};
+
+fn usage(world: &World) -> MemoryUsage {
+    world.sequencer.memory_usage().unwrap()
+}
+
+fn seals(world: &World) -> u64 {
+    world.sequencer.shards().iter().map(|shard| shard.read(|state, _| state.generation() - 1)).sum()
+}
+
+fn send_all(world: &World, group: ConversationId, count: usize, body_bytes: usize) {
+    let sends = (0..count).map(|_| text(group, 1, vec![b'x'; body_bytes])).collect();
+    assert!(proposed(world.shard_of(group), sends, vec![]).iter().all(Result::is_ok));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_caches_of_all_shards_share_the_budget_and_evicted_messages_stay_readable() {
+    let (world, budget) = (World::new(options()).await, 16 << 20);
+    world.sequencer.limit_memory(MemoryBudget::new(budget));
+    let mut groups = Vec::new();
+    for number in 1..=8 {
+        let group = world.group(number, &[1, 2]).await;
+        send_all(&world, group, 200, 16_000);
+        groups.push(group);
+    }
+    let total = || usage(&world).parts().iter().map(|(_, bytes)| bytes).sum::<u64>();
+    let has_measured_all = || usage(&world).dedup >= 1_600 * 80;
+    until("25 MB of messages fit", || has_measured_all() && total() <= budget).await;
+    assert!(world.journal.memory().cache_bytes <= budget / 4);
+    assert_eq!(seals(&world), 0, "eviction was enough");
+    for group in groups {
+        let records = world.shard_of(group).history(group, SeqId(2), SeqId(u64::MAX), 1_000, 1 << 24).await.unwrap();
+        assert_eq!(records.len(), 200);
+    }
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unsealed_records_beyond_their_share_are_sealed_early() {
+    let world = World::new(options()).await;
+    world.sequencer.limit_memory(MemoryBudget::new(1 << 20));
+    let group = world.group(1, &[1, 2]).await;
+    send_all(&world, group, 5_000, 10);
+    until("they are sealed", || world.shard_of(group).status().unsealed_records < 4_000).await;
+    assert_eq!(seals(&world), 1, "other shards are left alone");
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_dedup_window_is_kept_and_refuses_messages_until_it_expires() {
+    let clock = Arc::new(Hand(AtomicU64::new(SystemClock.now().0)));
+    let world = World::with_clock(SequencerOptions { shards: 1, ..options() }, clock.clone()).await;
+    let group = world.group(1, &[1, 2]).await;
+    let (shard, first) = (world.shard_of(group), text(group, 1, "first"));
+    let original = world.send(first.clone()).await;
+    send_all(&world, group, 4_000, 10);
+    world.sequencer.limit_memory(MemoryBudget::new(256 << 10));
+
+    until("it is sealed", || seals(&world) == 1 && shard.status().unsealed_records == 0).await;
+    until("it refuses", || usage(&world).pressure == Pressure::Refusing && usage(&world).unsealed < 1_000).await;
+    let fresh = || Command::Send(text_with_id(group, 1, "later", id_at(clock.now())));
+    assert_eq!(shard.execute(fresh()).await, Err(Capacity::QueueFull));
+    let Send { conversation, sender, client_msg_id, .. } = first;
+    assert!(shard.read(|state, _| state.look_up_old(conversation, sender, client_msg_id)).is_some());
+    assert!(shard.probe().await.is_ok(), "the node stays ready");
+
+    // No client's entry moves the log's time: the budget has to.
+    clock.0.fetch_add(130_000, Ordering::Relaxed);
+    until("the window is freed", || usage(&world).dedup == 0 && usage(&world).pressure < Pressure::Refusing).await;
+    assert_eq!(stored(&shard.execute(fresh()).await.unwrap()).seq, SeqId(4_003));
+    let retried = world.send(first).await;
+    assert!(retried.duplicate && retried.seq == original.seq, "{retried:?}");
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_burst_leaves_memory_without_any_pressure() {
+    let world = World::new(options()).await;
+    let group = world.group(1, &[1, 2]).await;
+    send_all(&world, group, 2_000, 500);
+    let mut budget = MemoryBudget::new(1 << 30);
+    budget.turnover = Duration::from_millis(500);
+    world.sequencer.limit_memory(budget);
+    until("only the dedup window is left", || {
+        let MemoryUsage { dedup, unsealed, tails, journal_cache, .. } = usage(&world);
+        dedup > 0 && unsealed + tails + journal_cache < 10_000
+    })
+    .await;
+    assert_eq!(usage(&world).pressure, Pressure::None);
+    world.stop().await;
+}
