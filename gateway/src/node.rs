@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use crate::about::About;
 use crate::auth::{Admission, NodeTokens};
 use crate::cluster_file::ClusterFile;
-use crate::config::{Config, RoleName};
+use crate::config::{Config, MemoryPlan, RoleName};
 use crate::core::LocalCore;
 use crate::data_dir::{DataDir, HeldDataDir, Identity, owner_of_this_process};
 use crate::http::{self, Calls, Pages, Readiness, StatusPage, StatusQuery, Transfers};
@@ -46,6 +46,7 @@ mod founding;
 mod keys;
 mod level;
 mod media;
+mod memory;
 mod port;
 mod probe;
 mod providers;
@@ -160,6 +161,8 @@ impl Node {
 
     async fn open(config: Config) -> Result<Node, StartError> {
         check(&config)?;
+        let plan = MemoryPlan::of(&config);
+        let config = plan.effective();
         let now = humantime::format_rfc3339_seconds(std::time::SystemTime::now()).to_string();
         let lock = DataDir::lock(&config.data_dir, &owner_of_this_process(config.listen, &now))?;
         // Nothing is made for a node that will not start: mode and keys come before a new identity.
@@ -179,7 +182,7 @@ impl Node {
         if cluster.is_none() && identity.key.is_some() {
             return Err(other_cluster(&config, "the node is of a cluster, and there is no cluster.toml"));
         }
-        let mut ready = Ready::new(config, identity, Held::Alone(lock), tokens)?;
+        let mut ready = Ready::new(config, &plan, identity, Held::Alone(lock), tokens)?;
         if let Some(file) = cluster {
             ready.among = Some(Among { port: Port::bind(ready.config.cluster.listen, "cluster.listen")?, file });
         }
@@ -208,6 +211,7 @@ impl Node {
         };
         let sequencer = sequencer.map_err(|error| error::from_sequencer(error, &ready.config.data_dir))?;
         refuse_other_history(sequencer.history(), &ready.identity, &ready.config.data_dir)?;
+        sequencer.limit_memory(plan.for_shards());
         level::settle(&ready.level, &sequencer).await?;
         ready.serve(journal, written, sequencer).await
     }
@@ -280,7 +284,13 @@ impl Node {
 
 impl Ready {
     /// Takes the ports; `/healthz` answers from here on.
-    fn new(config: Config, identity: Identity, lock: Held, tokens: NodeTokens) -> Result<Ready, StartError> {
+    fn new(
+        config: Config,
+        plan: &MemoryPlan,
+        identity: Identity,
+        lock: Held,
+        tokens: NodeTokens,
+    ) -> Result<Ready, StartError> {
         let tls =
             if config.has_tls() { Some(crate::tls::server_config(&config.tls.cert, &config.tls.key)?) } else { None };
         let is_gateway = config.has_role(RoleName::Gateway);
@@ -289,7 +299,8 @@ impl Ready {
         let http_port = Port::bind(config.http, "http")?;
         let client_addr = client_port.as_ref().or(gateways_port.as_ref()).map_or(config.listen, |port| port.addr);
         let http_addr = http_port.addr;
-        let status = Arc::new(StatusSource::new(&config, &identity, client_addr));
+        memory::announce(plan);
+        let status = Arc::new(StatusSource::new(&config, plan, &identity, client_addr));
         let asked = status.clone();
         let front = Front::open(http_port.listen()?, Arc::new(move |query| StatusPage::Node(asked.status(query))));
         let (tokens, clock) = (Arc::new(tokens), Arc::new(SystemClock));

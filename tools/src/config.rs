@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::{Args as ClapArgs, Subcommand};
-use gateway::config::{Config, Sources, keys_of, load};
+use gateway::config::{Config, MemoryPlan, Sources, keys_of, load};
 
 use crate::exit::Outcome;
 use crate::output::{Format, Globals};
@@ -126,6 +126,7 @@ fn check(sources: &SourceArgs, globals: &Globals) -> Outcome {
     for path in &missing {
         eprintln!("skein: there is no {} yet; make keys with: skein config init-keys --data-dir DIR", path.display());
     }
+    MemoryPlan::of(&config).warnings().iter().for_each(|warning| eprintln!("skein: warning: {warning}"));
     let keys = keys_of(&config).len();
     match globals.output {
         Format::Json => println!("{}", serde_json::json!({ "ok": true, "keys": keys })),

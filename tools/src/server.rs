@@ -3,7 +3,7 @@
 use std::io::IsTerminal;
 
 use clap::Args as ClapArgs;
-use gateway::config::{Config, LogFormat, RoleName};
+use gateway::config::{Config, LogFormat, MemoryPlan, RoleName};
 use gateway::node::{DEMO_ACCOUNTS, DEMO_GROUP, GatewayNode, Node, StartError};
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -63,9 +63,10 @@ pub fn run(mut args: Args) -> Outcome {
     args.plant.into_iter().for_each(logstore::plants::plant);
     start_logging(&config)?;
     // A gateway alone has no large tables that would gain by them.
-    if !(config.process.huge_pages && config.has_role(RoleName::Core)) {
+    if !(MemoryPlan::of(&config).effective().process.huge_pages && config.has_role(RoleName::Core)) {
         do_without_huge_pages();
     }
+    crate::allocator::return_free_memory();
     open_files::make_room(config.limits.connections);
     let runtime = runtime(config.process.workers)?;
     runtime.block_on(async {
@@ -89,11 +90,11 @@ fn do_without_huge_pages() {
 
 /// One with so many workers; 0: one for each core. A single one takes its tasks strictly in turn, so that more of them go together.
 fn runtime(workers: u16) -> std::io::Result<Runtime> {
-    match workers {
-        0 => Builder::new_multi_thread().enable_all().build(),
-        1 => Builder::new_current_thread().enable_all().build(),
-        _ => Builder::new_multi_thread().worker_threads(workers.into()).enable_all().build(),
+    let mut builder = if workers == 1 { Builder::new_current_thread() } else { Builder::new_multi_thread() };
+    if workers > 1 {
+        builder.worker_threads(workers.into());
     }
+    builder.thread_keep_alive(crate::allocator::IDLE_THREADS_END_AFTER).enable_all().build()
 }
 
 async fn serve(config: Config, around_damage: bool) -> Result<(), Failure> {

@@ -22,6 +22,7 @@ impl Config {
         self.check_roles()?;
         self.check_addresses()?;
         self.check_sizes()?;
+        self.check_memory()?;
         self.check_retention()?;
         self.check_media()?;
         self.check_auth()?;

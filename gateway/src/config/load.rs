@@ -88,8 +88,14 @@ pub fn load(sources: &Sources) -> Result<Config, ConfigError> {
     let defaults = if sources.dev { Config::dev() } else { Config::default() };
     let known = known_keys(&defaults);
     let mut figment = Figment::from(Serialized::defaults(&defaults));
+    let mut named: Vec<Vec<String>> = vec![
+        environment_layers(sources).map(|layer| layer.key).collect(),
+        flag_layers(sources).map(|layer| layer.key).collect(),
+    ];
     if let Some(path) = &sources.file {
-        figment = figment.merge(file_layer(path, &known)?);
+        let layer = file_layer(path, &known)?;
+        named.push(layer.keys.clone());
+        figment = figment.merge(layer);
     }
     for layer in environment_layers(sources).chain(flag_layers(sources)) {
         figment = figment.merge(layer.checked(&known)?);
@@ -101,6 +107,7 @@ pub fn load(sources: &Sources) -> Result<Config, ConfigError> {
         origin: origin_of(&figment, key),
         why,
     })?;
+    config.explicit_defaults = super::memory::explicit_defaults(&config, &named);
     Ok(config)
 }
 
@@ -117,6 +124,7 @@ fn known_keys(defaults: &Config) -> Value {
         known.merge(Serialized::default(&provider, kind))
     });
     let known = known.merge(Serialized::default(&issuer, IssuerOptions::default()));
+    let known = known.merge(Serialized::default("process.memory", ""));
     known.extract().expect("a Config is plain data")
 }
 
@@ -204,6 +212,7 @@ fn flag_layers(sources: &Sources) -> impl Iterator<Item = Layer> + '_ {
 struct FileLayer {
     path: String,
     data: Map<Profile, Dict>,
+    keys: Vec<String>,
 }
 
 impl Provider for FileLayer {
@@ -227,9 +236,10 @@ fn file_layer(path: &Path, known: &Value) -> Result<FileLayer, ConfigError> {
     for dict in data.values() {
         flatten("", &Value::from(dict.clone()), &mut keys);
     }
-    match keys.into_iter().find(|(key, _)| find(known, key).is_none()) {
-        Some((key, _)) => Err(unknown_key(key, shown, known)),
-        None => Ok(FileLayer { path: shown, data }),
+    let keys: Vec<String> = keys.into_iter().map(|(key, _)| key).collect();
+    match keys.iter().find(|key| find(known, key).is_none()) {
+        Some(key) => Err(unknown_key(key.clone(), shown, known)),
+        None => Ok(FileLayer { path: shown, data, keys }),
     }
 }
 

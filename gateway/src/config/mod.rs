@@ -4,7 +4,7 @@
 //! it is an error that names the key; every key is in `skein.toml` with its default (a test
 //! compares them).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -22,6 +22,7 @@ mod check;
 mod limits;
 mod load;
 mod media;
+mod memory;
 mod optional;
 mod units;
 
@@ -29,6 +30,8 @@ pub use auth::{AuthConfig, Deletion, Registration};
 pub use limits::text_of as limit_text;
 pub use load::{ConfigError, NOT_KEYS, Sources, keys_of, load};
 pub use media::{MediaConfig, MediaStoreName, S3Config};
+pub use memory::MemoryPlan;
+pub(crate) use memory::resident_bytes;
 pub use units::{Size, Span};
 
 /// A node's configuration, checked.
@@ -38,6 +41,9 @@ pub struct Config {
     /// Development mode: loopback only, keys made on the fly, demo accounts. Only a flag sets it.
     #[serde(skip)]
     pub dev: bool,
+    /// Keys that were set explicitly to their default values, so that the memory budget must not lower them.
+    #[serde(skip)]
+    pub explicit_defaults: BTreeSet<String>,
     /// Where everything the node keeps lies.
     pub data_dir: PathBuf,
     /// Client protocol.
@@ -101,6 +107,10 @@ pub struct ProcessConfig {
     pub workers: u16,
     /// Whether a core asks the system for memory in pages of 2 MiB.
     pub huge_pages: bool,
+    /// The memory budget; `None`: derived from the cgroup limit or the machine's memory. Written only if it is set,
+    /// because earlier releases refuse the key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory: Option<Size>,
 }
 
 /// `[tls]`.
@@ -307,13 +317,14 @@ impl Default for Config {
         let journal = JournalOptions::default();
         Config {
             dev: false,
+            explicit_defaults: BTreeSet::new(),
             data_dir: PathBuf::from("skein-data"),
             listen: SocketAddr::from(([127, 0, 0, 1], 7400)),
             http: SocketAddr::from(([127, 0, 0, 1], 7401)),
             roles: vec![RoleName::Gateway, RoleName::Core],
             shards: 64,
             drain_timeout: Span(Duration::from_secs(10)),
-            process: ProcessConfig { workers: 0, huge_pages: true },
+            process: ProcessConfig { workers: 0, huge_pages: true, memory: None },
             tls: TlsConfig { cert: PathBuf::new(), key: PathBuf::new(), allow_plain_tcp_on_public_addresses: false },
             cluster: ClusterConfig {
                 listen: SocketAddr::from(([127, 0, 0, 1], 7402)),

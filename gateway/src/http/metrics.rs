@@ -77,5 +77,8 @@ pub(crate) async fn upkeep(handle: PrometheusHandle) {
     loop {
         turns.tick().await;
         handle.run_upkeep();
+        if let Some(bytes) = crate::config::resident_bytes() {
+            metrics::gauge!("skein_memory_resident_bytes").set(bytes as f64);
+        }
     }
 }

@@ -30,7 +30,7 @@ pub(crate) use calls::{ARRIVES_WITHIN, CALLS_MAX, Calls, JSON_BYTES_MAX};
 pub(crate) use listener::CONNECTIONS_MAX;
 pub(crate) use media::{Serving, TRANSFERS_MAX, Transfers};
 pub(crate) use ready::{Probes, Readiness, ShardProbe};
-pub(crate) use status::{DURABILITY, GatewayStatus, Status, StatusPage};
+pub(crate) use status::{DURABILITY, GatewayStatus, MemoryStatus, Status, StatusPage};
 pub(crate) use unready::log_while_unready;
 
 use listener::{BoundedListener, Patience};

@@ -37,6 +37,8 @@ pub(crate) struct GatewayStatus {
     pub connections: usize,
     /// Seconds since the process began.
     pub uptime_seconds: u64,
+    /// Memory use against the budget.
+    pub memory: MemoryStatus,
 }
 
 /// A node in figures and plain words.
@@ -66,6 +68,8 @@ pub(crate) struct Status {
     pub gateways: usize,
     /// Seconds since the node began to serve.
     pub uptime_seconds: u64,
+    /// Memory use against the budget.
+    pub memory: MemoryStatus,
     /// Bytes written to data files since the node started, by what they were for.
     pub written_bytes: BTreeMap<&'static str, u64>,
     /// Milliseconds by which the node's clock is ahead of the median of all nodes' clocks, if there are three.
@@ -73,6 +77,24 @@ pub(crate) struct Status {
     pub clock_off_ms: Option<i64>,
     /// Its shards.
     pub shards: Vec<ShardLine>,
+}
+
+/// Memory use against the budget.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct MemoryStatus {
+    /// `process.memory` or its default.
+    pub budget_bytes: u64,
+    /// Where the budget comes from.
+    pub budget_source: &'static str,
+    /// The resident set size of the process, if the system reports it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resident_bytes: Option<u64>,
+    /// The strongest measure that the budget takes now.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pressure: Option<&'static str>,
+    /// Estimated memory of all shards, by part.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub used_bytes: BTreeMap<&'static str, u64>,
 }
 
 /// One shard.

@@ -25,6 +25,7 @@ async fn start() -> Server {
             history: "h".into(),
             dev: true,
             durability: status::DURABILITY,
+            memory: MemoryStatus::default(),
             data_dir: "d".into(),
             listen: "l".into(),
             tls: false,

@@ -14,9 +14,9 @@ use tokio::task::JoinHandle;
 use super::checks::check;
 use super::port::Port;
 use super::{Front, StartError};
-use crate::config::Config;
+use crate::config::{Config, MemoryPlan};
 use crate::core::{Core, Followed, RemoteCore};
-use crate::http::{GatewayStatus, Probes, ShardProbe, StatusPage, StatusQuery};
+use crate::http::{GatewayStatus, MemoryStatus, Probes, ShardProbe, StatusPage, StatusQuery};
 use crate::session::Gateway;
 
 /// A running gateway.
@@ -44,12 +44,15 @@ impl GatewayNode {
 
     async fn open(config: Config) -> Result<GatewayNode, StartError> {
         check(&config)?;
+        let plan = MemoryPlan::of(&config);
+        let config = plan.effective();
         let tls =
             if config.has_tls() { Some(crate::tls::server_config(&config.tls.cert, &config.tls.key)?) } else { None };
         let (client_port, http_port) = (Port::bind(config.listen, "listen")?, Port::bind(config.http, "http")?);
         let (client_addr, http_addr) = (client_port.addr, http_port.addr);
+        super::memory::announce(&plan);
         let running = Arc::new(std::sync::OnceLock::new());
-        let (shown, began, words) = (running.clone(), Instant::now(), words(&config, client_addr));
+        let (shown, began, words) = (running.clone(), Instant::now(), words(&config, &plan, client_addr));
         let status = move |_: StatusQuery| StatusPage::Gateway(status(&words, began, shown.get()));
         let front = Front::open(http_port.listen()?, Arc::new(status));
         let peer_tls = crate::tls::peer_tls(&config.cluster.tls)?;
@@ -102,7 +105,7 @@ impl GatewayNode {
 
 type Running = (Arc<RemoteCore>, std::sync::Weak<Gateway>);
 
-fn words(config: &Config, listen: SocketAddr) -> GatewayStatus {
+fn words(config: &Config, plan: &MemoryPlan, listen: SocketAddr) -> GatewayStatus {
     GatewayStatus {
         version: env!("CARGO_PKG_VERSION"),
         roles: config.roles.clone(),
@@ -112,11 +115,13 @@ fn words(config: &Config, listen: SocketAddr) -> GatewayStatus {
         reason: Some("no core has answered yet".into()),
         connections: 0,
         uptime_seconds: 0,
+        memory: MemoryStatus::of(plan),
     }
 }
 
 fn status(words: &GatewayStatus, began: Instant, running: Option<&Running>) -> GatewayStatus {
     let mut status = GatewayStatus { uptime_seconds: began.elapsed().as_secs(), ..words.clone() };
+    status.memory.measure(None);
     if let Some((cores, gateway)) = running {
         status.connections = gateway.upgrade().map_or(0, |gateway| gateway.connections());
         (status.core, status.reason) = match cores.followed() {

@@ -9,7 +9,7 @@ use sequencer::Sequencer;
 
 use super::checks::{check, refuse_other_mode};
 use super::{Held, Node, Ready, StartError, error, journal_options, keys, sequencer_options};
-use crate::config::Config;
+use crate::config::{Config, MemoryPlan};
 use crate::data_dir::HeldDataDir;
 
 impl Node {
@@ -27,11 +27,13 @@ impl Node {
 
     async fn open_around_damage(config: Config) -> Result<Node, StartError> {
         check(&config)?;
+        let plan = MemoryPlan::of(&config);
+        let config = plan.effective();
         let lock = HeldDataDir::hold(&config.data_dir)?;
         let identity = lock.identity().clone();
         refuse_other_mode(&config, &identity)?;
         let tokens = keys::open_existing(&config)?;
-        let ready = Ready::new(config, identity, Held::Shared(lock), tokens)?;
+        let ready = Ready::new(config, &plan, identity, Held::Shared(lock), tokens)?;
         let (journal, damage) = open_journal(&ready.config).await?;
         let options = sequencer_options(&ready.config, &ready.identity);
         let sequencer = Sequencer::open_around_damage(options, journal.clone(), damage).await;

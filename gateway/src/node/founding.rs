@@ -22,7 +22,7 @@ use super::port::Port;
 use super::status::StatusSource;
 use super::{Front, StartError, keys};
 use crate::cluster_file::{ClusterFile, Founding, NODES_MAX};
-use crate::config::Config;
+use crate::config::{Config, MemoryPlan};
 use crate::data_dir::{DataDir, DataDirError, io, owner_of_this_process, write_synced};
 use crate::http::StatusPage;
 
@@ -118,7 +118,7 @@ async fn waiting_for<T>(
     what: String,
     step: impl Future<Output = Result<T, StartError>>,
 ) -> Result<T, StartError> {
-    let source = StatusSource::without_identity(config, config.listen);
+    let source = StatusSource::without_identity(config, &MemoryPlan::of(config), config.listen);
     let status = Arc::new(move |query| StatusPage::Node(source.status(query)));
     let front = Front::open(Port::bind(config.http, "http")?.listen()?, status);
     front.readiness.wait_for(what);

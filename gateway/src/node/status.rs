@@ -10,9 +10,9 @@ use logstore::io::Part;
 use sequencer::{Shard, ShardStatus};
 
 use super::Parts;
-use crate::config::Config;
+use crate::config::{Config, MemoryPlan};
 use crate::data_dir::Identity;
-use crate::http::{self, Status, StatusQuery};
+use crate::http::{self, MemoryStatus, Status, StatusQuery};
 use crate::link::Gateways;
 
 /// What `/status` is made from: words at once, figures as soon as there are shards.
@@ -23,14 +23,14 @@ pub(super) struct StatusSource {
 }
 
 impl StatusSource {
-    pub fn new(config: &Config, identity: &Identity, listen: SocketAddr) -> StatusSource {
-        let mut source = StatusSource::without_identity(config, listen);
+    pub fn new(config: &Config, plan: &MemoryPlan, identity: &Identity, listen: SocketAddr) -> StatusSource {
+        let mut source = StatusSource::without_identity(config, plan, listen);
         (source.words.node, source.words.history) = (identity.node.0, format!("{:032x}", identity.history.0));
         source
     }
 
     /// For a node that has not joined its cluster yet: its number is 0 and its history is empty.
-    pub fn without_identity(config: &Config, listen: SocketAddr) -> StatusSource {
+    pub fn without_identity(config: &Config, plan: &MemoryPlan, listen: SocketAddr) -> StatusSource {
         let words = Status {
             version: env!("CARGO_PKG_VERSION"),
             node: 0,
@@ -44,6 +44,7 @@ impl StatusSource {
             connections: 0,
             gateways: 0,
             uptime_seconds: 0,
+            memory: MemoryStatus::of(plan),
             written_bytes: Default::default(),
             clock_off_ms: None,
             shards: Vec::new(),
@@ -59,7 +60,9 @@ impl StatusSource {
     pub fn status(&self, query: StatusQuery) -> Status {
         let mut status = self.words.clone();
         status.uptime_seconds = self.began.elapsed().as_secs();
-        if let Some(parts) = self.parts.get().and_then(Weak::upgrade) {
+        let parts = self.parts.get().and_then(Weak::upgrade);
+        status.memory.measure(parts.as_ref().and_then(|parts| parts.sequencer.memory_usage()));
+        if let Some(parts) = parts {
             status.connections = parts.gateway.connections();
             status.gateways = parts.gateways.as_ref().map_or(0, Gateways::count);
             status.written_bytes = Part::ALL.into_iter().map(|part| (part.name(), parts.written.bytes(part))).collect();

@@ -26,6 +26,8 @@ pub struct House {
     pub dir: tempfile::TempDir,
     node: Option<Child>,
     pub listen: String,
+    /// The address of `/status` and `/metrics`, once the node has started.
+    pub http: String,
     data: PathBuf,
     server_args: Vec<String>,
     /// Of a node in earnest; others are for development.
@@ -40,7 +42,8 @@ impl House {
     /// No node.
     pub fn closed(dir: tempfile::TempDir) -> House {
         let data = dir.path().join("data");
-        House { dir, node: None, listen: "127.0.0.1:0".into(), data, server_args: Vec::new(), config: None }
+        let (listen, http) = ("127.0.0.1:0".into(), String::new());
+        House { dir, node: None, listen, http, data, server_args: Vec::new(), config: None }
     }
 
     /// No node, in a copy of the directory that is kept of the first format. Its log is older than the dedup window, so that merges may begin.
@@ -94,6 +97,9 @@ impl House {
             let line = lines.next().expect("the node ended while starting").unwrap();
             if let Some(clients) = line.trim().strip_prefix("clients ") {
                 self.listen = clients.split_whitespace().next().unwrap().to_owned();
+            }
+            if let Some((_, http)) = line.split_once(" http://").filter(|_| line.contains("/healthz")) {
+                self.http = http.split_whitespace().next().unwrap().to_owned();
             }
             if line.contains(" send --to ") || line.contains(" next        skein health ") {
                 break;

@@ -26,6 +26,7 @@ mod live_import_interrupted;
 mod log;
 mod log_merged;
 mod long_export;
+mod memory;
 mod minority;
 mod permissions;
 mod personal;

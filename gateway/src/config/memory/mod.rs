@@ -1,0 +1,231 @@
+//! `process.memory`: the budget, and how it lowers the settings that the operator has left alone.
+//!
+//! ```text
+//!   | fixed: program, shards | shared by all shards: three quarters of the rest | connections, buffers, allocator |
+//! ```
+//!
+//! Invariants: an explicit setting is never changed, no setting is raised above its default, and a configuration that
+//! passes [`Config::check`] still does afterwards.
+
+use std::collections::BTreeSet;
+
+use sequencer::{CacheLimit, MemoryBudget};
+
+use super::{Config, RoleName, Size, keys_of};
+
+mod system;
+#[cfg(test)]
+mod tests;
+
+use system::SystemMemory;
+pub(crate) use system::resident_bytes;
+
+const MIB: u64 = 1 << 20;
+/// The program, its threads and its fixed tables.
+const PROCESS_BYTES: u64 = 64 * MIB;
+/// An active shard's Raft group and the smallest sizes of its tables.
+const SHARD_BYTES: u64 = MIB;
+/// A smaller budget leaves too little to work with.
+const WORKING_BYTES_MIN: u64 = 32 * MIB;
+/// Huge pages round memory up to 2 MiB, which costs a smaller budget too much.
+const HUGE_PAGES_FROM: u64 = 1024 * MIB;
+/// The journal keeps about eleven files under sustained load. Throughput is the same with larger ones.
+const JOURNAL_FILE_BYTES: u64 = 64 * MIB;
+
+const HUGE_PAGES: &str = "process.huge_pages";
+const FILE: &str = "journal.file_bytes";
+const HELD_FILES: &str = "journal.held_files_max";
+const JOURNAL_CACHE: &str = "journal.tail_cache_bytes";
+const JOURNAL_QUEUE: &str = "journal.queue_bytes_max";
+const TAIL: &str = "sequencer.tail_bytes";
+const SEAL_BYTES: &str = "sequencer.seal_bytes";
+const SEAL_AGE: &str = "sequencer.seal_age";
+const ROW_CACHE: &str = "sequencer.row_cache_bytes";
+const BLOCK_CACHE: &str = "sequencer.block_cache_bytes";
+const OUTBOUND: &str = "limits.outbound_total_bytes";
+
+/// The keys that the budget decides unless they are explicit.
+const KEYS: [&str; 11] = [
+    HUGE_PAGES,
+    FILE,
+    HELD_FILES,
+    JOURNAL_CACHE,
+    JOURNAL_QUEUE,
+    TAIL,
+    SEAL_BYTES,
+    SEAL_AGE,
+    ROW_CACHE,
+    BLOCK_CACHE,
+    OUTBOUND,
+];
+
+/// The memory budget of a process, and what follows from it.
+#[derive(Clone, Debug)]
+pub struct MemoryPlan {
+    budget: u64,
+    source: &'static str,
+    system: SystemMemory,
+    explicit: BTreeSet<&'static str>,
+    /// As the operator wrote it.
+    config: Config,
+}
+
+impl MemoryPlan {
+    /// The plan for a configuration on this machine.
+    pub fn of(config: &Config) -> MemoryPlan {
+        MemoryPlan::on(config, SystemMemory::read())
+    }
+
+    fn on(config: &Config, system: SystemMemory) -> MemoryPlan {
+        let (derived, source) = system.default_budget();
+        let (budget, source) = match config.process.memory {
+            Some(size) => (size.0, "process.memory"),
+            // A node that started before there was a budget still starts.
+            None => ((derived / MIB * MIB).max(config.memory_min().0), source),
+        };
+        let mut explicit = changed_keys(config);
+        explicit.extend(KEYS.into_iter().filter(|key| config.explicit_defaults.contains(*key)));
+        MemoryPlan { budget, source, system, explicit, config: config.clone() }
+    }
+
+    /// The budget.
+    pub fn budget(&self) -> Size {
+        Size(self.budget)
+    }
+
+    /// Where the budget comes from: "process.memory", "cgroup", "machine" or "fallback".
+    pub fn source(&self) -> &'static str {
+        self.source
+    }
+
+    /// The configuration that the process starts with. Caches begin at their equal shares, which also bounds the replay.
+    pub fn effective(&self) -> Config {
+        let (mut config, shared) = (self.config.clone(), self.shared_bytes());
+        let lower = |key, size: &mut Size, bytes: u64| {
+            if !self.explicit.contains(key) {
+                size.0 = size.0.min(bytes);
+            }
+        };
+        let (journal, sequencer) = (&mut config.journal, &mut config.sequencer);
+        // Backups and `held_files_max` count history in files, so smaller files would shorten it.
+        if !journal.keep_for_backups && !self.explicit.contains(HELD_FILES) {
+            let four_blocks = journal.block_bytes_max.0.div_ceil(MIB).saturating_mul(4 * MIB);
+            lower(FILE, &mut journal.file_bytes, JOURNAL_FILE_BYTES.max(four_blocks));
+        }
+        lower(JOURNAL_CACHE, &mut journal.tail_cache_bytes, (shared / 8).max(4 * MIB));
+        lower(JOURNAL_QUEUE, &mut journal.queue_bytes_max, (shared / 8).max(8 * MIB).max(journal.block_bytes_max.0));
+        lower(TAIL, &mut sequencer.tail_bytes, (shared / 4 / u64::from(config.shards.max(1))).max(MIB));
+        // Sealing reads one whole generation into memory.
+        lower(SEAL_BYTES, &mut sequencer.seal_bytes, (shared / 16).max(MIB));
+        lower(ROW_CACHE, &mut sequencer.row_cache_bytes, (shared / 6).max(4 * MIB));
+        lower(BLOCK_CACHE, &mut sequencer.block_cache_bytes, (shared / 4).max(4 * MIB));
+        let is_core = self.config.has_role(RoleName::Core);
+        let mut outbound = Size(config.limits.outbound_total_bytes);
+        lower(OUTBOUND, &mut outbound, self.budget / if is_core { 8 } else { 2 });
+        config.limits.outbound_total_bytes = outbound.0;
+        config.process.huge_pages &= self.budget >= HUGE_PAGES_FROM || self.explicit.contains(HUGE_PAGES);
+        config
+    }
+
+    /// The part that the shards enforce while they run.
+    pub(crate) fn for_shards(&self) -> MemoryBudget {
+        let limit = |key, size: Size| match self.explicit.contains(key) {
+            true => CacheLimit::Fixed(size.0),
+            false => CacheLimit::AtMost(size.0),
+        };
+        let mut budget = MemoryBudget::new(self.shared_bytes());
+        budget.resident_bytes_max = self.budget / 10 * 9;
+        budget.resident_bytes = resident_bytes;
+        budget.tail = limit(TAIL, self.config.sequencer.tail_bytes);
+        budget.journal_cache = limit(JOURNAL_CACHE, self.config.journal.tail_cache_bytes);
+        budget.block_cache = limit(BLOCK_CACHE, self.config.sequencer.block_cache_bytes);
+        budget.seals_early = !self.explicit.contains(SEAL_BYTES) && !self.explicit.contains(SEAL_AGE);
+        budget
+    }
+
+    /// Reasons why the process may not stay within the budget, or the budget not within the machine.
+    pub fn warnings(&self) -> Vec<String> {
+        let budget = self.budget();
+        let beyond_system = self.system.limit().filter(|(limit, _)| self.budget > *limit).map(|(limit, of)| {
+            format!("the memory budget of {budget} is more than the {} of the {of}", Size(limit / MIB * MIB))
+        });
+        let sizes = self.explicit_sizes();
+        let sum = sizes.iter().fold(0, |sum: u64, (_, bytes)| sum.saturating_add(*bytes));
+        let beyond_budget = (sum > self.budget).then(|| {
+            let each: Vec<String> = sizes.iter().map(|(what, bytes)| format!("{what}: {}", Size(*bytes))).collect();
+            format!(
+                "explicit settings add up to {}, more than the memory budget of {budget} ({}); they stay in force, so \
+                 the process may exceed the budget: remove them or raise process.memory",
+                Size(sum),
+                each.join(", ")
+            )
+        });
+        beyond_system.into_iter().chain(beyond_budget).collect()
+    }
+
+    /// The explicit settings that bound memory, each with its size over all shards.
+    fn explicit_sizes(&self) -> Vec<(String, u64)> {
+        let Config { journal, sequencer, limits, shards, .. } = &self.config;
+        let (core, gateway) = (self.config.has_role(RoleName::Core), self.config.has_role(RoleName::Gateway));
+        let sizes = [
+            (core, JOURNAL_CACHE, journal.tail_cache_bytes.0, 1),
+            (core, JOURNAL_QUEUE, journal.queue_bytes_max.0, 1),
+            (core, TAIL, sequencer.tail_bytes.0, *shards),
+            (core, SEAL_BYTES, sequencer.seal_bytes.0, *shards),
+            (core, ROW_CACHE, sequencer.row_cache_bytes.0, 1),
+            (core, BLOCK_CACHE, sequencer.block_cache_bytes.0, 1),
+            (gateway, OUTBOUND, limits.outbound_total_bytes, 1),
+        ];
+        let explicit = sizes.into_iter().filter(|(applies, key, ..)| *applies && self.explicit.contains(key));
+        let named = |key: &str, times| if times > 1 { format!("{key} for {times} shards") } else { key.to_owned() };
+        explicit.map(|(_, key, bytes, times)| (named(key, times), bytes.saturating_mul(times.into()))).collect()
+    }
+
+    fn shared_bytes(&self) -> u64 {
+        // Thousands of shards rarely all reach their fixed cost, and must not leave nothing to share.
+        self.budget.saturating_sub(self.config.fixed_bytes()).max(self.budget / 3) / 4 * 3
+    }
+}
+
+impl Config {
+    /// Refuses a budget that the process cannot work with.
+    pub(super) fn check_memory(&self) -> Result<(), (&'static str, String)> {
+        let least = self.memory_min();
+        let Some(budget) = self.process.memory.filter(|budget| *budget < least) else { return Ok(()) };
+        let who = match self.has_role(RoleName::Core) {
+            true => format!("a node with {} shards", self.shards),
+            false => "a gateway".to_owned(),
+        };
+        let why = format!("{budget} is too small: {who} needs at least {least}; leave it out to use the default");
+        Err(("process.memory", why))
+    }
+
+    fn memory_min(&self) -> Size {
+        Size(self.fixed_bytes() + WORKING_BYTES_MIN)
+    }
+
+    fn fixed_bytes(&self) -> u64 {
+        let shards = if self.has_role(RoleName::Core) { u64::from(self.shards) } else { 0 };
+        PROCESS_BYTES + shards * SHARD_BYTES
+    }
+}
+
+/// The budget's keys that a source names although their values are the defaults. `sources` has the keys of each source.
+/// One that names all of them is a copy of `skein config print`, in which only changed values say anything.
+pub(super) fn explicit_defaults(config: &Config, sources: &[Vec<String>]) -> BTreeSet<String> {
+    let is_template = |keys: &&Vec<String>| KEYS.iter().all(|key| keys.iter().any(|named| named == key));
+    let changed = changed_keys(config);
+    let named = sources.iter().filter(|keys| !is_template(keys)).flatten();
+    named.filter(|key| KEYS.contains(&key.as_str()) && !changed.contains(key.as_str())).cloned().collect()
+}
+
+/// The budget's keys whose values are not the defaults.
+fn changed_keys(config: &Config) -> BTreeSet<&'static str> {
+    let defaults = if config.dev { Config::dev() } else { Config::default() };
+    // Only these sections are compared: others may hold paths that are not text.
+    let Config { process, journal, sequencer, limits, .. } = config.clone();
+    let values = keys_of(&Config { process, journal, sequencer, limits, ..defaults.clone() });
+    let defaults = keys_of(&defaults);
+    let is_changed = |key: &&str| values.iter().any(|value| value.0 == *key && !defaults.contains(value));
+    KEYS.into_iter().filter(is_changed).collect()
+}

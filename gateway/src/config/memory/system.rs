@@ -1,0 +1,81 @@
+//! The memory of the machine, of this process's control group (v1 or v2), and of the process itself, read from Linux.
+//!
+//! A file that is missing or malformed means that there is no such limit.
+
+use std::path::Path;
+
+/// The budget where the system reports nothing.
+const FALLBACK_BYTES: u64 = 4 << 30;
+
+/// The memory that the system allows, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct SystemMemory {
+    pub(super) machine: Option<u64>,
+    /// The lowest limit of the control group and its ancestors, if that is below the machine's memory.
+    pub(super) cgroup: Option<u64>,
+}
+
+impl SystemMemory {
+    pub(super) fn read() -> SystemMemory {
+        SystemMemory::under(Path::new("/"))
+    }
+
+    /// Reads `proc` and the control groups below `root`.
+    pub(super) fn under(root: &Path) -> SystemMemory {
+        let read = |path| std::fs::read_to_string(root.join(path)).unwrap_or_default();
+        let machine = kib_field(&read("proc/meminfo"), "MemTotal:");
+        let (groups, mounts) = (read("proc/self/cgroup"), read("proc/self/mountinfo"));
+        let lowest = mounts.lines().filter_map(|mount| cgroup_limit(root, mount, &groups)).min();
+        // Version 1 writes "no limit" as a number near 2^63.
+        SystemMemory { machine, cgroup: lowest.filter(|limit| *limit < machine.unwrap_or(1 << 62)) }
+    }
+
+    /// The default budget and its source. A control group is the process's own, apart from the page cache; a machine is
+    /// shared with other programs.
+    pub(super) fn default_budget(self) -> (u64, &'static str) {
+        match (self.cgroup, self.machine) {
+            (Some(limit), _) => (limit / 4 * 3, "cgroup"),
+            (None, Some(memory)) => (memory / 2, "machine"),
+            (None, None) => (FALLBACK_BYTES, "fallback"),
+        }
+    }
+
+    /// The most memory that the process can have, and what limits it.
+    pub(super) fn limit(self) -> Option<(u64, &'static str)> {
+        self.cgroup.map(|limit| (limit, "cgroup")).or(self.machine.map(|memory| (memory, "machine")))
+    }
+}
+
+/// The resident set size of this process.
+pub(crate) fn resident_bytes() -> Option<u64> {
+    kib_field(&std::fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
+}
+
+/// The lowest memory limit on the way from this process's group up to the mount point, if `mount` (a line of
+/// `mountinfo`) is a hierarchy that controls memory.
+fn cgroup_limit(root: &Path, mount: &str, groups: &str) -> Option<u64> {
+    let (place, kind) = mount.split_once(" - ")?;
+    let (place, kind): (Vec<&str>, Vec<&str>) = (place.split(' ').collect(), kind.split(' ').collect());
+    let has_memory = |list: &str| list.split(',').any(|name| name == "memory");
+    let (is_v2, files): (bool, &[&str]) = match *kind.first()? {
+        "cgroup2" => (true, &["memory.max", "memory.high"]),
+        "cgroup" if has_memory(kind.get(2)?) => (false, &["memory.limit_in_bytes"]),
+        _ => return None,
+    };
+    let group = groups.lines().find_map(|line| {
+        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+        (if is_v2 { controllers.is_empty() } else { has_memory(controllers) }).then_some(path)
+    })?;
+    // A container mounts its own group, and may still see that group's full path.
+    let below_mount = Path::new(group).strip_prefix(place.get(3)?).unwrap_or(Path::new(""));
+    let mount_point = root.join(place.get(4)?.trim_start_matches('/'));
+    let directories = below_mount.ancestors().map(|group| mount_point.join(group));
+    let paths = directories.flat_map(|directory| files.iter().map(move |file| directory.join(file)));
+    paths.filter_map(|path| std::fs::read_to_string(path).ok()?.trim().parse::<u64>().ok()).min()
+}
+
+/// The bytes of a line such as `MemTotal:  24680448 kB`.
+fn kib_field(text: &str, name: &str) -> Option<u64> {
+    let value = text.lines().find_map(|line| line.strip_prefix(name))?;
+    value.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
+}

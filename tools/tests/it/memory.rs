@@ -1,0 +1,71 @@
+//! `process.memory` in the real process.
+
+use std::io::{BufWriter, Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use crate::house::{House, PATIENCE};
+
+const BUDGET: u64 = 128 << 20;
+
+/// A chat of 64 MB in 40 conversations, for which a node without a budget takes 230 MB.
+fn write_chat(path: &Path) {
+    let mut file = BufWriter::new(std::fs::File::create(path).unwrap());
+    let text = "0123456789abcdef".repeat(1_000);
+    for (index, conversation) in (0..100).flat_map(|index| (0..40).map(move |conversation| (index, conversation))) {
+        let sender = format!("user-{conversation}-{}", index / 10 % 2);
+        let head = format!(r#""sent_at":"2020-01-01T00:00:00Z","conversation":"c{conversation}","index":{index}"#);
+        writeln!(file, r#"{{{head},"sender":"{sender}","text":"{text}"}}"#).unwrap();
+    }
+}
+
+/// The resident memory of a process without its program, which is large in a debug build.
+fn heap_bytes(pid: u32) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
+    kib.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10
+}
+
+fn get(address: &str, path: &str) -> String {
+    let mut stream = TcpStream::connect(address).unwrap();
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).unwrap();
+    answer.split_once("\r\n\r\n").unwrap().1.to_owned()
+}
+
+#[test]
+fn a_node_is_within_its_budget_after_a_burst_and_reports_its_use() {
+    let mut house = House::closed(tempfile::tempdir().unwrap()).serving_with(&["--set", "process.memory=128MiB"]);
+    house.start();
+    let chat = house.path("chat.jsonl");
+    write_chat(&chat);
+    house.admin(&["replay", chat.to_str().unwrap()]);
+
+    let (pid, deadline) = (house.pid().unwrap(), Instant::now() + PATIENCE);
+    while heap_bytes(pid) >= BUDGET * 115 / 100 {
+        assert!(Instant::now() < deadline, "{} MiB stay resident", heap_bytes(pid) >> 20);
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    let status: Value = serde_json::from_str(&get(&house.http, "/status")).unwrap();
+    let memory = &status["memory"];
+    assert_eq!((&memory["budget_bytes"], &memory["budget_source"]), (&json!(BUDGET), &json!("process.memory")));
+    let used: u64 = memory["used_bytes"].as_object().unwrap().values().map(|bytes| bytes.as_u64().unwrap()).sum();
+    assert!(used > 0 && used < BUDGET && memory["resident_bytes"].is_u64(), "{memory}");
+    let metrics = get(&house.http, "/metrics");
+    assert!(metrics.contains(&format!("skein_memory_budget_bytes {BUDGET}\n")), "{metrics}");
+    assert!(metrics.contains("skein_memory_used_bytes{part=\"dedup\"}"), "{metrics}");
+}
+
+#[test]
+fn config_check_refuses_a_tiny_budget_and_warns_of_settings_beyond_a_good_one() {
+    let house = House::closed(tempfile::tempdir().unwrap());
+    let refused = house.run(&["config", "check", "--set", "process.memory=16MiB"]).ended_with(1).complaint();
+    assert!(refused.contains("process.memory") && refused.contains("at least 160MiB"), "{refused}");
+    let settings = ["--set", "process.memory=512MiB", "--set", "sequencer.block_cache_bytes=1GiB"];
+    let warned = house.run(&[&["config", "check"], &settings[..]].concat()).done().complaint();
+    assert!(warned.contains("warning") && warned.contains("sequencer.block_cache_bytes: 1GiB"), "{warned}");
+}
