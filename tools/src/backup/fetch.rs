@@ -1,7 +1,7 @@
-//! Brings the segment files of a cut to a directory: what lies there under the same identity stays.
+//! Copies the segment files of a cut to a directory, except those that are already there.
 //!
-//! What always holds: a file has its name only once all its bytes are there, verified to the last block, and synced; one that was there
-//! is verified to be what its name says before it counts, and fetched again if it is not.
+//! A file gets its name when all its bytes are synced. It is then verified to the last block, and removed if that fails. A file that is
+//! already there is checked against the identity in its name, and fetched again if it does not match.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -44,7 +44,11 @@ pub fn fetch(remote: &Remote, sets: &[Arc<SegmentSet>], root: &Path, link: Optio
             continue;
         }
         fetch_one(remote, info, root, link, &progress)?;
-        verify(&disk, info, &cache)?;
+        if let Err(error) = verify(&disk, info, &cache) {
+            // The next save would take it for a file that has been verified.
+            remove_if_there(&root.join(info.path()))?;
+            return Err(error);
+        }
         fetched.files += 1;
         fetched.bytes += info.file_bytes;
     }

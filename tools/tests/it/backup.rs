@@ -205,6 +205,23 @@ fn an_import_and_a_restore_that_are_killed_leave_nothing_that_a_node_starts_on_a
     }
 }
 
+#[test]
+fn a_corrupt_segment_fails_every_save_and_not_only_the_first() {
+    let house = House::new();
+    house.sign_in("alice");
+    house.send(&(0..100).map(|_| secret()).collect::<String>());
+    house.admin(&["shard", "seal", "--all"]);
+    let (data, backups) = (house.data(), house.path("backups"));
+    let segment = files(&data.join("segments")).into_iter().max_by_key(|path| path.metadata().unwrap().len()).unwrap();
+    let mut bytes = std::fs::read(&segment).unwrap();
+    // Inside the block of that message, which opening the segment does not read.
+    bytes[1000] ^= 1;
+    std::fs::write(&segment, bytes).unwrap();
+    for _ in 0..2 {
+        house.run(&["backup", "save", backups.to_str().unwrap(), "--data-dir", data.to_str().unwrap()]).ended_with(1);
+    }
+}
+
 /// A text that occurs once in the world.
 fn secret() -> String {
     format!("{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>())
