@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use logstore::id::{Bucket, HistoryId, ShardId};
 
-use crate::shard::Shard;
 use crate::shard::core::ShardCore;
+use crate::shard::{Capacity, Shard};
 use crate::{Command, Error, Outcome, Result};
 
 /// The version of a new cluster's bucket table.
@@ -16,6 +16,8 @@ const FIRST_TABLE_EPOCH: u64 = 1;
 /// The first life of a shard's outbox. Lives are counted, in the shard's own state: whoever begins another one (restore,
 /// forced quorum) takes the number after the one found there, for a target tells newer from older by it alone.
 const FIRST_INCARNATION: u64 = 1;
+/// Each try looks for a leader for five seconds. On a busy machine a new cluster can be without one for longer than that.
+const INIT_RETRIES: u32 = 10;
 
 /// A cluster's history and who owns which buckets.
 pub(super) struct Plan {
@@ -55,7 +57,14 @@ impl Plan {
             table_epoch: FIRST_TABLE_EPOCH,
             table: self.table.clone(),
         };
-        match shard.execute(init).await {
+        let mut outcome = shard.execute(init.clone()).await;
+        for _ in 0..INIT_RETRIES {
+            if !shard.is_replicated() || !matches!(outcome, Err(Capacity::NotLeading)) {
+                break;
+            }
+            outcome = shard.execute(init.clone()).await;
+        }
+        match outcome {
             Ok(Outcome::Done) => Ok(()),
             other => Err(Error::Raft { shard: shard.id(), what: format!("its first command ended in {other:?}") }),
         }
