@@ -62,6 +62,8 @@ const LAYOUTS: [&str; 2] = ["node", "cluster"];
 /// Backups and exports were taken before the last round.
 const SAVED_ROUNDS: u64 = 2;
 const ALL_ROUNDS: u64 = 3;
+/// Exports do not hold sessions, push tokens, media or webhooks.
+const NOT_EXPORTED: [&str; 4] = ["account.sessions", "device.list", "media.get", "bot.list"];
 
 /// Unpacks the `node` or `cluster` archive of a fixture into a temporary directory.
 pub fn unpack(name: &str, layout: &str) -> TempDir {
@@ -81,7 +83,7 @@ fn open_node(fixture: &Path) {
     house.admin(&["log", "verify", "--deep"]);
     house.start();
     assert_exports(&house, &fixture.join("data.jsonl"));
-    assert_answers(&house, fixture, ALL_ROUNDS);
+    assert_answers(&house, fixture, ALL_ROUNDS, &[]);
     assert_attachments(&house, fixture);
     house.stop();
     house.admin(&["log", "verify", "--deep"]);
@@ -95,7 +97,7 @@ fn open_cluster(fixture: &Path) {
     assert_exports(&cluster.house, &fixture.join("data.jsonl"));
     for row in cluster.rows.clone() {
         cluster.house.listen = row["clients"].as_str().unwrap().to_owned();
-        assert_answers(&cluster.house, fixture, ALL_ROUNDS);
+        assert_answers(&cluster.house, fixture, ALL_ROUNDS, &[]);
     }
 }
 
@@ -106,16 +108,17 @@ fn restore(fixture: &Path) {
         house.admin(&[&["backup", "restore", backups.to_str().unwrap()], at].concat());
         house.start();
         assert_exports(&house, &fixture.join("saved.jsonl"));
-        assert_answers(&house, fixture, SAVED_ROUNDS);
+        assert_answers(&house, fixture, SAVED_ROUNDS, &[]);
     }
 }
 
 fn import(fixture: &Path) {
     for export in ["saved.jsonl", "native"] {
         let mut house = empty_house();
-        house.admin(&["import", fixture.join(export).to_str().unwrap(), "--dev"]);
+        house.admin(&["import", fixture.join(export).to_str().unwrap(), "--dev", "--shards", "2"]);
         house.start();
         assert_exports(&house, &fixture.join("saved.jsonl"));
+        assert_answers(&house, fixture, SAVED_ROUNDS, &NOT_EXPORTED);
     }
 }
 
@@ -138,20 +141,34 @@ fn json_lines(text: &str) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
+/// Compares exports line by line, except for an account's `person` and the checksum over it. That field holds log
+/// positions, which an import resets, and the stage of a deletion, which advances with time. The answers cover its content.
 fn assert_exports(house: &House, expected: &Path) {
-    let exported = String::from_utf8(house.export("again.jsonl")).unwrap();
-    let expected = std::fs::read_to_string(expected).unwrap();
-    exported.lines().zip(expected.lines()).for_each(|(now, released)| assert_eq!(now, released));
-    assert_eq!(exported.lines().count(), expected.lines().count());
+    let comparable = |text: String| {
+        let mut lines = json_lines(&text);
+        for (kind, field) in [("account", "person"), ("end", "blake3")] {
+            let objects = lines.iter_mut().filter_map(|line| line.get_mut(kind)?.as_object_mut());
+            objects.for_each(|object| drop(object.remove(field)));
+        }
+        lines
+    };
+    let exported = comparable(String::from_utf8(house.export("again.jsonl")).unwrap());
+    let expected = comparable(std::fs::read_to_string(expected).unwrap());
+    exported.iter().zip(&expected).for_each(|(now, released)| assert_eq!(now, released));
+    assert_eq!(exported.len(), expected.len());
 }
 
-/// Repeats the recorded requests about the first `rounds` rounds.
-fn assert_answers(house: &House, fixture: &Path, rounds: u64) {
+/// Repeats the recorded requests about the first `rounds` rounds, except those of the operations in `skipped`.
+fn assert_answers(house: &House, fixture: &Path, rounds: u64, skipped: &[&str]) {
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
     let mut checks = json_lines(&std::fs::read_to_string(fixture.join("answers.jsonl")).unwrap());
     checks.retain(|check| check["round"].as_u64() <= Some(rounds));
-    checks.retain(|check| check["until_ms"].as_u64().is_none_or(|until_ms| now_ms < until_ms));
-    assert!(checks.len() > 40, "{} checks", checks.len());
+    checks.retain(|check| skipped.iter().all(|operation| check["operation"] != *operation));
+    if checks.iter().filter_map(|check| check["until_ms"].as_u64()).any(|until_ms| until_ms <= now_ms) {
+        // A push token lapses with its session.
+        checks.retain(|check| check["until_ms"].is_null() && check["operation"] != "device.list");
+    }
+    assert!(checks.len() > 30, "{} checks", checks.len());
     let mut tokens = HashMap::new();
     for check in &checks {
         let (operation, request) = (check["operation"].as_str().unwrap(), check["request"].to_string());
