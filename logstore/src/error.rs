@@ -1,4 +1,4 @@
-//! What can go wrong with bytes, with the facts inside.
+//! The log store's error type.
 
 use crate::id::{ConversationId, LogIndex, SeqId, ShardId};
 use crate::segment::{InputError, Section, SegmentId};
@@ -10,14 +10,14 @@ pub enum Error {
     /// The operating system refused a file operation.
     #[error("{operation} {path}: {source}")]
     Io {
-        /// What was attempted: "open", "read", "write", "sync", ...
+        /// The operation: "open", "read", "write", "sync", ...
         operation: &'static str,
         /// The file, relative to the data directory.
         path: String,
-        /// What the system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// Bytes below a proven offset do not verify: rot, never cut.
+    /// Journal bytes below a proven offset fail to verify. This is corruption, and is never truncated.
     #[error(
         "rot in {path} at offset {offset}: {what} (shards and entries affected: {affected}); \
              this is not a torn tail and is never cut; repair: {repair}"
@@ -27,11 +27,11 @@ pub enum Error {
         path: String,
         /// Byte offset of the bad block.
         offset: u64,
-        /// What did not verify.
+        /// The check that failed.
         what: String,
-        /// Shards and index ranges that lie there, as far as neighbours tell.
+        /// The shards and index ranges stored there, as far as the adjacent blocks show.
         affected: String,
-        /// The command that repairs.
+        /// The command that repairs it.
         repair: String,
     },
     /// A file is of a format this program does not know.
@@ -41,18 +41,18 @@ pub enum Error {
         path: String,
         /// Its version.
         found: u32,
-        /// The newest we read.
+        /// The newest version that this program reads.
         known: u32,
     },
-    /// A file is not what its name says.
+    /// A file's content does not match its name.
     #[error("{path} is not what its name says: {what}")]
     NotOurs {
         /// The file.
         path: String,
-        /// What is wrong.
+        /// The problem.
         what: String,
     },
-    /// Entries asked for are not in the journal.
+    /// The requested entries are not in the journal.
     #[error("shard {shard}: entry {index} is not in the journal")]
     NoSuchEntry {
         /// The shard.
@@ -60,7 +60,7 @@ pub enum Error {
         /// The first missing index.
         index: LogIndex,
     },
-    /// Bytes of a sealed file do not verify: rot. Nothing else of the file is affected.
+    /// Part of a segment is corrupt. The rest of the file is unaffected.
     #[error(
         "rot in {path} at offset {offset} ({section}): {what} (shard {shard}, entries after {after} up to {upto}); \
              nothing was changed; repair: copy the segment of this identity from a peer or a backup"
@@ -68,17 +68,17 @@ pub enum Error {
     SegmentRot {
         /// The file, relative to the data directory.
         path: String,
-        /// Byte offset of what is bad.
+        /// Byte offset of the corrupt data.
         offset: u64,
         /// The part of the file that it lies in.
         section: Section,
-        /// What did not verify.
+        /// The check that failed.
         what: String,
         /// The shard whose log the file holds.
         shard: ShardId,
-        /// The segment holds the entries above this one,
+        /// The entry before the segment's first.
         after: LogIndex,
-        /// up to and including this one.
+        /// The segment's last entry.
         upto: LogIndex,
     },
     /// A manifest lists a segment that is not there.
@@ -93,7 +93,7 @@ pub enum Error {
         manifest: String,
         /// The shard.
         shard: ShardId,
-        /// What the file would hold.
+        /// The missing segment's id.
         segment: SegmentId,
     },
     /// A shard has segments, but no manifest that lists them.
@@ -106,10 +106,10 @@ pub enum Error {
         path: String,
         /// The shard.
         shard: ShardId,
-        /// How many segments lie beside it.
+        /// The number of segments in its directory.
         segments: usize,
     },
-    /// A manifest does not verify, or says what cannot be.
+    /// A manifest is corrupt or inconsistent.
     #[error(
         "rot in {path} (manifest of shard {shard}): {what}; nothing was changed; \
              repair: copy it from a peer or a backup"
@@ -119,53 +119,53 @@ pub enum Error {
         path: String,
         /// The shard.
         shard: ShardId,
-        /// What is wrong.
+        /// The problem.
         what: String,
     },
-    /// A sealed file, or a manifest, is in the place of another.
+    /// A segment or manifest is not the one expected at its path.
     #[error(
         "{path} is not the file that belongs there: its {what} is {found}, expected {expected}; nothing was changed"
     )]
     Misplaced {
         /// The file.
         path: String,
-        /// What tells: "shard", "identity", "log range", ...
+        /// The field that differs: "shard", "identity", "log range", ...
         what: &'static str,
-        /// What it says.
+        /// The actual value.
         found: String,
-        /// What belongs there.
+        /// The expected value.
         expected: String,
     },
-    /// What is asked for lies in a segment that is left out, because it cannot be read.
+    /// The requested records may be in a segment that was skipped because it is unreadable.
     #[error("what {conversation} holds from {first} to {last} may lie in a segment that is left out: {left_out}")]
     LeftOut {
         /// The conversation.
         conversation: ConversationId,
-        /// From here,
+        /// The first record of the range.
         first: SeqId,
-        /// up to here.
+        /// The last record of the range.
         last: SeqId,
         /// Why the segment cannot be read.
         left_out: String,
     },
-    /// A merge plan is not one of the segments that are there.
+    /// A merge plan does not match the existing segments.
     #[error("cannot merge ({plan}): {what}")]
     BadPlan {
-        /// The plan in words.
+        /// A description of the plan.
         plan: String,
-        /// What does not fit.
+        /// The mismatch.
         what: String,
     },
-    /// What was to be sealed is not what a segment can hold. Nothing was written under a final name.
+    /// The input is not valid for a segment. Nothing was written under a final name.
     #[error("cannot seal: {0}")]
     Input(#[from] InputError),
-    /// What was to be read or sealed could not be had from where it comes from.
+    /// The source of the data to be read or sealed failed.
     #[error("{0}")]
     Source(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// Whoever asked for the work wants it no more.
+    /// The caller cancelled the work.
     #[error("given up before it was done")]
     Cancelled,
-    /// A setting that cannot work.
+    /// Invalid journal options.
     #[error("journal: {0}")]
     BadOptions(String),
     /// The journal has stopped after a failed write or sync; nothing more is accepted.
@@ -174,7 +174,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether a file cannot be read, or is not what was written. What else is on the disk may be as it was.
+    /// Whether a file is unreadable or corrupt. Other files may be intact.
     pub fn is_damage(&self) -> bool {
         match self {
             Error::Io { operation, .. } => matches!(*operation, "open" | "measure" | "read" | "map"),

@@ -1,11 +1,10 @@
-//! The numbers that name things, each with a type of its own.
+//! Id types, one newtype for each kind of id.
 //!
-//! They live in the lowest crate because record heads are made of them. `logstore` treats all of
-//! them as opaque: it compares and stores them, and never asks what a user or a peer is.
+//! They are in the lowest crate because record heads consist of them. `logstore` treats them as opaque: it compares and
+//! stores them, but knows nothing about users or peers.
 //!
-//! What always holds: an id is never reused, and the two functions that place things
-//! ([`ConversationId::bucket`] and the constructors of [`ConversationId`]) never change, because
-//! their results are on disk.
+//! Invariants: an id is never reused. The functions that determine placement ([`ConversationId::bucket`] and the
+//! constructors of [`ConversationId`]) never change, because their results are on disk.
 
 use std::fmt;
 
@@ -32,12 +31,12 @@ number! {
     NodeId(u64)
 }
 number! {
-    /// `hash(conversation) % 65536`: the unit in which conversations are handed between shards.
+    /// `hash(conversation) % 65536`: the unit in which conversations are assigned to shards.
     Bucket(u16)
 }
 
 impl Bucket {
-    /// How many there are, for ever.
+    /// The number of buckets, which never changes.
     pub const COUNT: usize = 1 << 16;
 }
 
@@ -50,8 +49,8 @@ number! {
     Term(u64)
 }
 number! {
-    /// Which seal of its shard a segment holds: 1, 2, 3, ... without gap, the number of the generation that was frozen.
-    /// 0 is "none". Not to be confused with [`Ordinal`], which counts messages.
+    /// The number of a seal within its shard: 1, 2, 3, ... without gaps. It equals the number of the generation that
+    /// was frozen, and 0 means none. Not to be confused with [`Ordinal`], which counts messages.
     SegmentOrdinal(u64)
 }
 number! {
@@ -59,7 +58,7 @@ number! {
     SeqId(u64)
 }
 number! {
-    /// How many countable messages the conversation has had up to and including a record.
+    /// The number of countable messages in a conversation, up to and including a record.
     Ordinal(u64)
 }
 number! {
@@ -71,7 +70,7 @@ number! {
     ClientMsgId(u128)
 }
 number! {
-    /// 64-bit hash (XXH3) of kind and body: tells a retry from another message under the same id.
+    /// A 64-bit XXH3 hash of kind and body, which distinguishes a retry from a different message with the same id.
     BodyHash(u64)
 }
 number! {
@@ -88,7 +87,7 @@ number! {
     ConnectionId(u64)
 }
 number! {
-    /// What somebody has uploaded, or is to. 0 is none.
+    /// Identifies an uploaded file, or one about to be uploaded. 0 means none.
     ///
     /// ```text
     /// 63            48 47                             0
@@ -100,7 +99,7 @@ number! {
     MediaId(u64)
 }
 number! {
-    /// A life of the cluster's history: new at init, restore and forced quorum.
+    /// Identifies one timeline of a cluster's data. Initialization, a restore and a forced quorum each start a new one.
     HistoryId(u128)
 }
 
@@ -131,13 +130,13 @@ impl LogIndex {
 impl MediaId {
     const NUMBER_BITS: u32 = 48;
 
-    /// One whose owner's home has this bucket; of the number so many bits count.
+    /// Builds an id from the bucket of the owner's home and the low 48 bits of `number`.
     pub fn new(home: Bucket, number: u64) -> MediaId {
         let number = (number & ((1 << Self::NUMBER_BITS) - 1)).max(1);
         MediaId(u64::from(home.0) << Self::NUMBER_BITS | number)
     }
 
-    /// The bucket whose shard knows of it.
+    /// The bucket whose shard holds the file's row.
     pub fn home(self) -> Bucket {
         Bucket((self.0 >> Self::NUMBER_BITS) as u16)
     }
@@ -154,7 +153,7 @@ impl ServerMsgId {
         ServerMsgId(ms << 22 | u64::from(shard.0) << 10 | u64::from(counter))
     }
 
-    /// The shard that gave it.
+    /// The shard that issued it.
     pub fn shard(self) -> ShardId {
         ShardId((self.0 >> 10) as u16 & 0xfff)
     }
@@ -177,10 +176,10 @@ impl ServerMsgId {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ConversationId(pub u128);
 
-/// What a [`ConversationId`] names.
+/// The decoded form of a [`ConversationId`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConversationName {
-    /// A 1:1 of two users, the lower id first (equal: somebody's notes to self).
+    /// A 1:1 of two users, the lower id first. Equal ids mean notes to self.
     Direct(UserId, UserId),
     /// A group by its number.
     Group(u64),
@@ -214,7 +213,7 @@ impl ConversationId {
         ConversationId(Self::SYSTEM << Self::KIND_SHIFT | u128::from(user.0))
     }
 
-    /// What this id names, or `None` if no constructor could have made it.
+    /// Decodes the id. `None` if no constructor could have produced it.
     pub fn name(self) -> Option<ConversationName> {
         let high = (self.0 >> 64) as u64 & (Self::ID_LIMIT - 1);
         let low = self.0 as u64;
@@ -257,7 +256,7 @@ impl fmt::Debug for ConversationId {
     }
 }
 
-/// Where an entry stands in a shard's log: (term, leader, index), as Raft names it.
+/// An entry's Raft log id: (term, leader, index).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogId {
     /// The term in which the entry was proposed.

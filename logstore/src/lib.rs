@@ -1,7 +1,8 @@
-//! Keeps bytes: the journal that all shards of a node share, the index of what is not sealed yet, and the sealed segments.
+//! The storage layer: the journal shared by all shards of a node, the index of records that are not yet sealed, and the
+//! sealed segments.
 //!
-//! logstore knows record heads, never bodies, users or peers. It spawns nothing beyond the
-//! journal's writer thread.
+//! logstore understands record headers, but not record bodies, users or peers. The only thread it spawns is the
+//! journal's writer.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 

@@ -1,34 +1,34 @@
-//! How long the messages of a conversation last.
+//! Lifetimes of disappearing messages in a conversation.
 //!
-//! What always holds: it is said once for all messages from a record on; when one of them disappears follows from its place and its time alone,
-//! and never changes.
+//! Invariants: a lifetime is stored once and applies to all messages from a given record on. A message's expiry time
+//! depends only on its sequence number and timestamp, and never changes.
 
 use crate::id::{SeqId, TimeMs};
 
-/// From a record on messages last so long.
+/// The lifetime of messages from a given record on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Lifetime {
-    /// The first one.
+    /// The first record it applies to.
     pub from: SeqId,
-    /// Milliseconds; 0: for ever.
+    /// Milliseconds; 0 means forever.
     pub ms: u64,
 }
 
 impl Lifetime {
-    /// How long a message lasts by the lifetimes of its conversation, which ascend; 0: for ever.
+    /// The lifetime of message `seq`, given its conversation's lifetimes in ascending order. 0 means forever.
     pub fn ms_at(lifetimes: &[Lifetime], seq: SeqId) -> u64 {
         let begun = lifetimes.partition_point(|lifetime| lifetime.from <= seq);
         begun.checked_sub(1).map_or(0, |newest| lifetimes[newest].ms)
     }
 
-    /// Those of them that hold for places from `first` to `last`.
+    /// The lifetimes that apply to sequence numbers from `first` to `last`.
     pub fn within(lifetimes: &[Lifetime], first: SeqId, last: SeqId) -> &[Lifetime] {
         let begun = lifetimes.partition_point(|lifetime| lifetime.from <= first).saturating_sub(1);
         let end = lifetimes.partition_point(|lifetime| lifetime.from <= last);
         &lifetimes[begun..end.max(begun)]
     }
 
-    /// When a message of this time disappears; 0: never.
+    /// The expiry time of message `seq` with timestamp `time`. 0 means never.
     pub fn end_at(lifetimes: &[Lifetime], seq: SeqId, time: TimeMs) -> TimeMs {
         match Lifetime::ms_at(lifetimes, seq) {
             0 => TimeMs(0),
@@ -36,7 +36,7 @@ impl Lifetime {
         }
     }
 
-    /// Whether a message of this time has disappeared by now.
+    /// Whether message `seq` with timestamp `time` has expired by `now`.
     pub fn is_over(lifetimes: &[Lifetime], seq: SeqId, time: TimeMs, now: TimeMs) -> bool {
         let end = Lifetime::end_at(lifetimes, seq, time);
         end != TimeMs(0) && end <= now

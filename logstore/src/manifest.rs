@@ -1,4 +1,4 @@
-//! Which segments are a shard's, and up to where its log is durable in them: one small file a shard.
+//! The manifest: one small file per shard that lists its segments and records how much of its log is durable in them.
 //!
 //! ```text
 //!  0            8         12     16           20
@@ -14,8 +14,12 @@
 //!           | first time u64 | last time u64 | counts 13 x u64
 //! ```
 //!
-//! What always holds: seals follow each other without a gap, and so do entries; the checkpoint is the last seal; the file is replaced as
-//! a whole (draft, sync, rename, sync of the directory), so that a crash leaves the old one or the new one.
+//! Invariants:
+//!
+//! - The segments cover consecutive seals and consecutive entries, without gaps.
+//! - The checkpoint is the last seal.
+//! - The file is replaced atomically (write a temporary file, sync, rename, sync the directory), so a crash leaves
+//!   either the old or the new version.
 
 use bytes::Bytes;
 
@@ -26,20 +30,20 @@ use crate::{Error, Result};
 
 const MAGIC: &[u8; 8] = b"SKEINMAN";
 const VERSION: u32 = 2;
-/// The oldest version that is read: without what was carried out.
+/// The oldest readable version. It lacks the `carried` field.
 const VERSION_MIN: u32 = 1;
 const HEAD_BYTES: usize = 20;
-/// Some 80,000 segments: far beyond what merges leave.
+/// Enough for about 80,000 segments, far more than remain after merging.
 const FILE_BYTES_MAX: u64 = 16 << 20;
-/// What a checkpoint may say that logstore does not understand.
+/// The maximum size of a checkpoint's opaque state.
 pub const CHECKPOINT_STATE_BYTES_MAX: usize = 64 << 10;
 
-/// Up to where a shard's log is in segments.
+/// The point up to which a shard's log is stored in segments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
     /// The last Seal whose segment is durable.
     pub seal: LogId,
-    /// What the sequencer needs to start from here (memberships, ids); opaque.
+    /// Opaque state that the sequencer needs to start from here (memberships, ids).
     pub state: Bytes,
 }
 
@@ -54,7 +58,7 @@ pub struct Manifest {
 }
 
 impl Manifest {
-    /// Of a shard of which nothing was sealed.
+    /// The manifest of a shard with nothing sealed.
     pub fn empty(shard: ShardId) -> Manifest {
         Manifest { shard, segments: Vec::new(), checkpoint: None, store_mark: SegmentOrdinal(0), carried: LogIndex(0) }
     }
@@ -69,17 +73,17 @@ impl Manifest {
         &self.segments
     }
 
-    /// Up to where its log is in them; `None` if nothing was sealed.
+    /// The point up to which the log is stored in segments; `None` if nothing was sealed.
     pub fn checkpoint(&self) -> Option<&Checkpoint> {
         self.checkpoint.as_ref()
     }
 
-    /// The last seal that the state store is known to have absorbed; 0: none.
+    /// The last seal that the state store is known to have absorbed; 0 if none.
     pub fn store_mark(&self) -> SegmentOrdinal {
         self.store_mark
     }
 
-    /// The entry that asked for the last merge or rewrite carried out; they are carried out in the order of the log.
+    /// The index of the entry that requested the last completed merge or rewrite. These are performed in log order.
     pub fn carried(&self) -> LogIndex {
         self.carried
     }
@@ -89,13 +93,13 @@ impl Manifest {
         self.segments.last().map_or(SegmentOrdinal(0), |info| info.span.last)
     }
 
-    /// Where in [`Manifest::segments`] the segment is that holds a seal.
+    /// The position in [`Manifest::segments`] of the segment that holds a seal.
     pub fn position(&self, ordinal: SegmentOrdinal) -> Option<usize> {
         let place = self.segments.partition_point(|info| info.span.last < ordinal);
         self.segments.get(place).filter(|info| info.span.contains(ordinal)).map(|_| place)
     }
 
-    /// With one more segment at its end, which makes the log durable up to `checkpoint`.
+    /// Returns the manifest with a segment appended, which makes the log durable up to `checkpoint`.
     pub fn sealed(&self, info: SegmentInfo, checkpoint: Checkpoint) -> Result<Manifest> {
         let mut next = self.clone();
         next.segments.push(info);
@@ -103,7 +107,7 @@ impl Manifest {
         next.checked()
     }
 
-    /// With one segment in place of those that hold the same seals: a merge or a rewrite.
+    /// Returns the manifest with `info` replacing the segments that cover the same seals, after a merge or rewrite.
     pub fn merged(&self, info: SegmentInfo) -> Result<Manifest> {
         let whole = |place: Option<usize>| place.ok_or_else(|| self.broken("what was merged is not in it"));
         let (from, to) = (whole(self.position(info.span.first))?, whole(self.position(info.span.last))?);
@@ -112,14 +116,15 @@ impl Manifest {
         next.checked()
     }
 
-    /// The same, of a plan that this entry asked for.
+    /// Like `merged`, and records that the entry at `asked_at` requested the merge.
     pub fn merged_by(&self, info: SegmentInfo, asked_at: LogIndex) -> Result<Manifest> {
         let next = self.merged(info)?;
         Ok(Manifest { carried: self.carried.max(asked_at), ..next })
     }
 
-    /// What it becomes when its shard is brought to where another replica's is: as it is up to the last seal that ends a segment in both, for
-    /// what is merged here need not come again as what it was made of; the other's above that. One that reaches no further changes nothing.
+    /// Returns the manifest after the shard has caught up with another replica. Local segments are kept up to the last
+    /// seal that ends a segment in both manifests, so that data already merged here need not be fetched again unmerged.
+    /// The other replica's segments follow. If `other` is not ahead, nothing changes.
     pub fn brought_to(&self, other: &Manifest) -> Result<Manifest> {
         if other.last() <= self.last() {
             return Ok(self.clone());
@@ -129,13 +134,13 @@ impl Manifest {
         let kept = self.segments.iter().rposition(is_end).map_or(0, |place| place + 1);
         let last = self.segments[..kept].last().map_or(SegmentOrdinal(0), |info| info.span.last);
         let above = other.segments.iter().filter(|theirs| theirs.span.last > last);
-        // What either has not carried out is done again where it was: that changes nothing.
+        // A merge that either replica has not performed is run again. Repeating a completed merge changes nothing.
         let carried = if kept == 0 { other.carried } else { self.carried.min(other.carried) };
         let segments = self.segments[..kept].iter().chain(above).cloned().collect();
         Manifest { segments, checkpoint: other.checkpoint.clone(), carried, ..self.clone() }.checked()
     }
 
-    /// With another state for the sequencer at the same seal, say after a change of members.
+    /// Returns the manifest with new sequencer state for the same seal, for example after a membership change.
     pub fn with_checkpoint_state(&self, state: Bytes) -> Result<Manifest> {
         let mut next = self.clone();
         match &mut next.checkpoint {
@@ -145,7 +150,8 @@ impl Manifest {
         next.checked()
     }
 
-    /// With nothing but its first segments: what those hold is a log that ends earlier. Never to be stored.
+    /// Returns the manifest with only its first `segments` segments, which describes a shorter log. It must never be
+    /// stored.
     pub(crate) fn first(&self, segments: usize) -> Manifest {
         let mut first = Manifest { segments: self.segments[..segments].to_vec(), ..self.clone() };
         first.checkpoint = first
@@ -156,12 +162,12 @@ impl Manifest {
         first
     }
 
-    /// Of a store that has absorbed the seals up to this one.
+    /// Returns the manifest with the state store marked as having absorbed the seals up to `store_mark`.
     pub fn absorbed(&self, store_mark: SegmentOrdinal) -> Result<Manifest> {
         Manifest { store_mark, ..self.clone() }.checked()
     }
 
-    /// The file of a shard's manifest, relative to the data directory.
+    /// The path of a shard's manifest, relative to the data directory.
     pub fn path(shard: ShardId) -> String {
         format!("{}/MANIFEST", shard_dir(shard))
     }
@@ -187,12 +193,12 @@ impl Manifest {
         self.encode()
     }
 
-    /// The inverse of [`Manifest::to_bytes`]; `path` is for words only.
+    /// The inverse of [`Manifest::to_bytes`]. `path` is used only in error messages.
     pub fn from_bytes(path: &str, shard: ShardId, bytes: &[u8]) -> Result<Manifest> {
         Manifest::decode(path, shard, bytes)
     }
 
-    /// Puts it in place of the one before, durably.
+    /// Durably replaces the stored manifest with this one.
     pub fn store(&self, disk: &dyn Disk) -> Result<()> {
         let (dir, path) = (shard_dir(self.shard), Manifest::path(self.shard));
         let draft = format!("{path}.tmp");
@@ -212,7 +218,7 @@ impl Manifest {
         Error::ManifestRot { path: Manifest::path(self.shard), shard: self.shard, what: what.to_owned() }
     }
 
-    /// As it is, if it could be.
+    /// Validates the manifest and returns it unchanged.
     fn checked(self) -> Result<Manifest> {
         for info in &self.segments {
             let span = info.span;
@@ -301,7 +307,7 @@ fn not_ours(path: &str, what: &str) -> Error {
     Error::NotOurs { path: path.to_owned(), what: what.to_owned() }
 }
 
-/// Over all but the CRC itself.
+/// The CRC of everything except the CRC field.
 fn crc_of(bytes: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&bytes[..12]);
@@ -322,7 +328,7 @@ fn encode_segment(info: &SegmentInfo, out: &mut Vec<u8>) {
     put(out, info.counts.to_numbers());
 }
 
-/// Reads a verified body; `None` if it ends too early or says what cannot be.
+/// Decodes a verified body. Its methods return `None` if the body is truncated or invalid.
 struct Reader<'a> {
     rest: &'a [u8],
     version: u32,
@@ -353,7 +359,7 @@ impl<'a> Reader<'a> {
         let carried = LogIndex(if self.version > VERSION_MIN { self.u64()? } else { 0 });
         let checkpoint = self.checkpoint()?;
         let count = self.u32()?;
-        // Grown as they come: a count alone takes no memory.
+        // Not preallocated, so that a bogus count cannot allocate memory.
         let mut segments = Vec::new();
         for _ in 0..count {
             segments.push(self.segment(shard)?);

@@ -1,39 +1,41 @@
-//! Bugs on purpose, for builds with the feature `plants` alone: each breaks one promise, and the checker of `skein torture` has to find it.
+//! Injected bugs ("plants"), compiled only with the `plants` feature. Each breaks one guarantee, and the checker of
+//! `skein torture` must detect it.
 //!
-//! What always holds: without a call of [`plant`] such a build behaves as any other; a build without the feature contains none of this.
+//! Until [`plant`] is called, such a build behaves like any other. A build without the feature contains none of this
+//! code.
 
 use std::fmt;
 use std::str::FromStr;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// A bug that can be planted.
+/// A bug that can be injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Plant {
-    /// No bug: what the process wrote is kept in its memory until it is synced, so that kill -9 is a power cut.
+    /// Not a bug: writes stay in the process's memory until they are synced, so that kill -9 acts like a power cut.
     PowerCut = 1,
-    /// As [`Plant::PowerCut`], and seven of eight syncs of the journal do nothing.
+    /// Like [`Plant::PowerCut`], and seven out of eight journal syncs do nothing.
     DropSync = 2,
-    /// As [`Plant::PowerCut`], and appends are acknowledged before the journal is written and synced.
+    /// Like [`Plant::PowerCut`], and appends are acknowledged before the journal is written and synced.
     AckBeforeQuorum = 3,
-    /// A retry is a new message.
+    /// A retry is stored as a new message.
     SkipDedup = 4,
-    /// Who has left a group goes on seeing it.
+    /// A user who has left a group can still see it.
     IgnoreLeave = 5,
-    /// History is answered as of up to a second ago.
+    /// History reads return data that is up to a second old.
     StaleRead = 6,
-    /// The first two messages of a frame change places.
+    /// The first two messages of a frame are swapped.
     ReorderPipeline = 7,
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);
 
-/// Plants a bug in this process, for good.
+/// Injects a bug for the rest of this process's life.
 pub fn plant(plant: Plant) {
     PLANTED.store(plant as u8, Ordering::SeqCst);
 }
 
-/// Whether this bug is planted.
+/// Whether this bug is injected.
 pub fn is_planted(plant: Plant) -> bool {
     PLANTED.load(Ordering::Relaxed) == plant as u8
 }
@@ -50,7 +52,7 @@ impl Plant {
         Plant::ReorderPipeline,
     ];
 
-    /// As it is typed.
+    /// The name used on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Plant::PowerCut => "power-cut",
@@ -70,7 +72,7 @@ impl fmt::Display for Plant {
     }
 }
 
-/// There is no such plant.
+/// The error for an unknown plant name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no plant is called {name:?}; there are {}", Plant::ALL.map(Plant::name).join(", "))]
 pub struct UnknownPlant {

@@ -1,91 +1,95 @@
-//! The record head: what apply states about an accepted record.
+//! The record header ("head"): the metadata that apply produces for an accepted record.
 //!
-//! It is logstore's only knowledge of content. What always holds: within a conversation `seq` is
-//! contiguous from 1, `ordinal` never falls and rises by one exactly on countable records, and
-//! `body` points at bytes that never change.
+//! It is all that logstore knows about content.
+//!
+//! Invariants: within a conversation, `seq` is contiguous from 1. `ordinal` never decreases, and increases by one
+//! exactly on countable records. `body` points at bytes that never change.
 
 use crate::id::{BodyHash, ClientMsgId, ConversationId, LogIndex, Ordinal, SeqId, ServerMsgId, TimeMs, UserId};
 
-/// What a record is, as far as the log must know: only whether it counts.
+/// The type of a record. The log itself only needs to know whether it is countable.
 ///
-/// Values below 128 are countable messages (text, image, ... as the client protocol lists them);
-/// from 128 on they are changes that do not count as unread (membership, ...), but for signals.
+/// Values below 128 are countable messages (text, image and so on, as listed in the client protocol). Values from 128
+/// on are changes, such as membership changes, which do not count as unread. Signals are the exception.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RecordKind(pub u8);
 
 impl RecordKind {
     /// UTF-8 text.
     pub const TEXT: RecordKind = RecordKind(1);
-    /// Opaque bytes whose meaning is the application's.
+    /// Opaque, application-defined bytes.
     pub const CUSTOM: RecordKind = RecordKind(2);
-    /// A picture, or where it is.
+    /// An image, or a reference to one.
     pub const IMAGE: RecordKind = RecordKind(3);
-    /// Something spoken.
+    /// A voice message.
     pub const VOICE: RecordKind = RecordKind(4);
-    /// A film.
+    /// A video.
     pub const VIDEO: RecordKind = RecordKind(5);
     /// A file of any type.
     pub const FILE: RecordKind = RecordKind(6);
-    /// A place on earth.
+    /// A geographic location.
     pub const LOCATION: RecordKind = RecordKind(7);
-    /// Somebody or something to open: a contact, a link.
+    /// A card that the recipient can open, such as a contact or a link.
     pub const CARD: RecordKind = RecordKind(8);
-    /// Messages from elsewhere, as whoever sends them says.
+    /// Forwarded messages, whose content is supplied by the sender.
     pub const FORWARD: RecordKind = RecordKind(9);
-    /// Messages of another conversation, as the server has read them for whoever sends them on: no client writes it.
+    /// Forwarded messages that the server read from another conversation on the sender's behalf. Clients cannot write
+    /// this kind.
     pub const MERGED: RecordKind = RecordKind(10);
-    /// Set in the kind of a message whose body begins with what it says beside its content.
+    /// A flag in the kind of a message whose body begins with extras (metadata besides the content).
     pub const EXTRAS: u8 = 0x40;
-    /// The first value that does not count.
+    /// The first value that is not countable.
     pub const FIRST_UNCOUNTED: u8 = 128;
-    /// Members joined or left; the body is made at apply.
+    /// Members joined or left. The body is generated at apply.
     pub const MEMBERSHIP: RecordKind = RecordKind(128);
-    /// The body of an earlier message is gone; the body is made at apply.
+    /// An earlier message's body was removed. This record's body is generated at apply.
     pub const RECALL: RecordKind = RecordKind(129);
-    /// Something of a group changed beside its members; the body is made at apply.
+    /// A group changed in something other than its membership. The body is generated at apply.
     pub const GROUP_EDITED: RecordKind = RecordKind(130);
-    /// An earlier message has new content, by its author; the body begins with which one.
+    /// The author edited an earlier message. The body begins with a reference to that message.
     pub const EDIT: RecordKind = RecordKind(135);
-    /// The reactions to an earlier message have changed; the body is made at apply.
+    /// The reactions to an earlier message changed. The body is generated at apply.
     pub const REACTED: RecordKind = RecordKind(136);
-    /// Somebody wants something of a user, in that one's system log; the body is made at apply. It counts: what was not looked at is
-    /// unread.
+    /// A request addressed to a user, in that user's system log. The body is generated at apply. It is countable, so it
+    /// is unread until the user has seen it.
     pub const SIGNAL: RecordKind = RecordKind(140);
-    /// Something of a user's account or relations has changed, in the system log; the body is made at apply.
+    /// A change to a user's account or relations, in the system log. The body is generated at apply.
     pub const NOTE: RecordKind = RecordKind(141);
 
-    /// Whether it is the shard's word about something, and not a message of its sender: it stays when the sender's messages go.
+    /// Whether the record is a notice generated by the shard rather than a message from its sender. It is kept when the
+    /// sender's messages are erased.
     pub fn is_made(self) -> bool {
         matches!(self, Self::MEMBERSHIP | Self::RECALL | Self::GROUP_EDITED | Self::NOTE)
     }
 
-    /// Whether it disappears by its own place and time. What is said of reactions goes with the message that they are to, which its body names.
+    /// Whether the record expires according to its own seq and time. A reaction record instead expires with the message
+    /// it refers to, which its body identifies.
     pub fn expires_itself(self) -> bool {
         !self.is_made() && self != Self::REACTED
     }
 
-    /// Whether the body begins with what the message says beside its content.
+    /// Whether the body begins with extras.
     pub fn has_extras(self) -> bool {
         self.is_countable() && self.0 & Self::EXTRAS != 0
     }
 
-    /// The same with extras.
+    /// This kind with the extras flag set.
     pub fn with_extras(self) -> RecordKind {
         RecordKind(self.0 | Self::EXTRAS)
     }
 
-    /// What it is, whatever it says beside its content.
+    /// This kind without the extras flag.
     pub fn plain(self) -> RecordKind {
         if self.has_extras() { RecordKind(self.0 & !Self::EXTRAS) } else { self }
     }
 
-    /// Whether the record raises the conversation's ordinal.
+    /// Whether the record increments the conversation's ordinal.
     pub fn is_countable(self) -> bool {
         self.0 < Self::FIRST_UNCOUNTED || self == Self::SIGNAL
     }
 }
 
-/// Where a record's body is.
+/// The location of a record's body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyPlace {
     /// `len` bytes at `offset` of the payload of the entry at the head's `index`.
@@ -95,26 +99,26 @@ pub enum BodyPlace {
         /// Bytes.
         len: u32,
     },
-    /// Made by apply, in memory until sealed (membership records).
+    /// Generated by apply and kept in memory until sealed (membership records).
     Made,
-    /// In a segment: whoever read the head has the body with it.
+    /// In a segment. The body is read together with the header.
     Sealed,
-    /// Nowhere any more: recalled, erased, trimmed, or its time is over.
+    /// Removed: recalled, erased, trimmed or expired.
     Removed,
 }
 
-/// What apply states about an accepted record.
+/// The metadata that apply produces for an accepted record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordHead {
     /// The conversation it belongs to.
     pub conversation: ConversationId,
-    /// Its place there.
+    /// Its sequence number in the conversation.
     pub seq: SeqId,
     /// Countable messages up to and including it.
     pub ordinal: Ordinal,
-    /// Whether it counts, and what clients take it for.
+    /// Its type, which determines whether it is countable and how clients interpret it.
     pub kind: RecordKind,
-    /// Who sent it.
+    /// The sender.
     pub sender: UserId,
     /// The id the server gave it.
     pub server_msg_id: ServerMsgId,
@@ -126,14 +130,14 @@ pub struct RecordHead {
     pub time: TimeMs,
     /// The entry that holds it.
     pub index: LogIndex,
-    /// Where its body is.
+    /// The location of its body.
     pub body: BodyPlace,
-    /// When it disappears; 0: never.
+    /// Its expiry time; 0 means never.
     pub expires: TimeMs,
 }
 
 impl RecordHead {
-    /// Whether its time is over.
+    /// Whether it has expired.
     pub fn has_expired(&self, now: TimeMs) -> bool {
         self.expires != TimeMs(0) && self.expires <= now
     }

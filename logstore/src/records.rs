@@ -1,14 +1,15 @@
-//! Where the records of one shard are: unsealed ones by generation, the others in segments.
+//! The records of one shard: unsealed records in generations, and all older records in segments.
 //!
 //! ```text
 //!   frozen, oldest first                        current
 //!   | generation 7 | generation 8 |  generation 9, still growing
-//!        each covers the entries up to its Seal; it goes once its segment is published
+//!        each covers the entries up to its Seal, and is dropped once its segment is published
 //! ```
-//! Below all of them: the sealed segments.
 //!
-//! What always holds: the generations of a conversation follow each other without a hole in `seq`; a frozen generation
-//! never changes, so that a segment is made of exactly it while newer records come in.
+//! The sealed segments precede all generations.
+//!
+//! Invariants: a conversation's `seq` is contiguous across generations. A frozen generation never changes, so a segment
+//! can be built from exactly that generation while newer records arrive.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,7 +21,8 @@ use crate::id::{ConversationId, LogIndex, SeqId, UserId};
 use crate::record::RecordHead;
 use crate::unsealed::{Slot, Unsealed};
 
-/// The records of one shard. What is unsealed is looked up here; segments are read by whoever takes them out.
+/// The records of one shard. Unsealed records are looked up here; for sealed ones, the caller takes the segment set and
+/// reads it.
 pub struct Records {
     sealed: Arc<SegmentSet>,
     frozen: VecDeque<(u64, Arc<Unsealed>)>,
@@ -28,7 +30,7 @@ pub struct Records {
 }
 
 impl Records {
-    /// Nothing but what is sealed.
+    /// Starts with the sealed segments and no unsealed records.
     pub fn above(sealed: Arc<SegmentSet>) -> Records {
         Records { sealed, frozen: VecDeque::new(), current: Unsealed::new() }
     }
@@ -38,7 +40,7 @@ impl Records {
         &self.sealed
     }
 
-    /// Brings near what pushing records of these conversations needs; see [`Unsealed::touch`].
+    /// Prefetches the memory needed to push records of these conversations; see [`Unsealed::touch`].
     pub fn touch(&self, conversations: impl Iterator<Item = ConversationId> + Clone) -> u64 {
         self.current.touch(conversations)
     }
@@ -48,7 +50,7 @@ impl Records {
         self.current.push(head, command_offset, made_body);
     }
 
-    /// Ends the current generation, which the `Seal` of this number did; the next one begins empty.
+    /// Freezes the current generation, which was ended by the `Seal` with this number, and starts an empty one.
     pub fn freeze(&mut self, generation: u64) {
         assert!(self.frozen.back().is_none_or(|(last, _)| *last < generation), "generations are frozen in order");
         self.frozen.push_back((generation, Arc::new(std::mem::take(&mut self.current))));
@@ -59,8 +61,9 @@ impl Records {
         self.frozen.iter().find(|(number, _)| *number == generation).map(|(_, records)| records.clone())
     }
 
-    /// Takes over segments that hold everything up to this generation; gives what memory held of it, and the segments
-    /// before. To free a generation of a million rows takes tens of milliseconds: for where no lock is held.
+    /// Installs segments that cover all generations up to `upto`. Returns the previous segment set and the replaced
+    /// generations. Drop them after releasing any lock: freeing a generation of a million rows takes tens of
+    /// milliseconds.
     #[must_use = "it is to be dropped where no lock is held"]
     pub fn publish(&mut self, sealed: Arc<SegmentSet>, upto: u64) -> (Arc<SegmentSet>, Vec<Arc<Unsealed>>) {
         let gone = self.frozen.partition_point(|(number, _)| *number <= upto);
@@ -68,12 +71,12 @@ impl Records {
         (self.replace(sealed), gone)
     }
 
-    /// Takes over segments that hold what those before held, and nothing else.
+    /// Installs segments that cover exactly the same records as the current ones.
     pub fn replace(&mut self, sealed: Arc<SegmentSet>) -> Arc<SegmentSet> {
         std::mem::replace(&mut self.sealed, sealed)
     }
 
-    /// The first and last seq held of a conversation.
+    /// The first and last unsealed seq of a conversation.
     pub fn bounds(&self, conversation: ConversationId) -> Option<(SeqId, SeqId)> {
         let mut bounds = self.generations().filter_map(|records| records.bounds(conversation));
         let (first, last) = bounds.next()?;
@@ -85,7 +88,7 @@ impl Records {
         self.generations().rev().find_map(|records| records.get(conversation, seq))
     }
 
-    /// Those of the records `from..=to` of a conversation that are held, in order.
+    /// The unsealed records of a conversation in `from..=to`, in order.
     pub fn slots(&self, conversation: ConversationId, from: SeqId, to: SeqId) -> impl Iterator<Item = &Slot> {
         self.generations().flat_map(move |records| records.slots(conversation, from, to))
     }
@@ -96,18 +99,19 @@ impl Records {
         plain.count() as u64 == to.next().0.saturating_sub(from.0)
     }
 
-    /// The body of a record that apply made.
+    /// The body of a record that apply generated.
     pub fn made_body(&self, conversation: ConversationId, seq: SeqId) -> Option<Bytes> {
         self.generations().rev().find_map(|records| records.made_body(conversation, seq))
     }
 
-    /// The first record held of a conversation whose log index is above `index`.
+    /// The first unsealed record of a conversation whose log index is above `index`.
     pub fn first_above(&self, conversation: ConversationId, index: LogIndex) -> Option<SeqId> {
         self.generations().find_map(|records| records.first_above(conversation, index))
     }
 
-    /// All that is held of entries above `index`: conversation, first and last seq of each stretch; those of a conversation in order. Walks
-    /// every conversation held: for who has lost his place.
+    /// All unsealed records of entries above `index`, as runs of (conversation, first seq, last seq). The runs of one
+    /// conversation are in order. This scans every conversation held, so it is meant for a reader that has lost its
+    /// position.
     pub fn stretches_above(&self, index: LogIndex) -> Vec<(ConversationId, SeqId, SeqId)> {
         let rows = self.generations().flat_map(Unsealed::rows);
         let above = rows.filter_map(|(conversation, first, slots)| {
@@ -118,12 +122,12 @@ impl Records {
         above.collect()
     }
 
-    /// How many records are held.
+    /// The number of unsealed records.
     pub fn len(&self) -> u64 {
         self.generations().map(Unsealed::len).sum()
     }
 
-    /// Whether nothing is held.
+    /// Whether there are no unsealed records.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -1,8 +1,11 @@
-//! Everything that is sealed of a shard, once and in order: what export, import and backup read.
+//! Ordered scans over all sealed data of a shard, used by export, import and backup.
 //!
-//! What always holds: of a state row only the newest value comes, and none of a row that is gone; records come in the order of
-//! (bucket, conversation, seq), whatever segment they lie in; one block of each segment is in memory at a time, and nothing
-//! goes through the block cache; after an error nothing more comes.
+//! Invariants:
+//!
+//! - Only the newest value of each state row is returned, and deleted rows are omitted.
+//! - Records are returned in (bucket, conversation, seq) order, regardless of the segment they are in.
+//! - One block per segment is in memory at a time, and the block cache is bypassed.
+//! - The iteration ends after an error.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -15,7 +18,7 @@ use crate::merge::{Newest, Source};
 use crate::segment::{DeltaRow, Item, Items, Segment};
 use crate::segment_set::SegmentSet;
 
-/// Rows of state, or why they cannot be read.
+/// A fallible iterator over state rows.
 pub type Rows = Box<dyn Iterator<Item = Result<DeltaRow>>>;
 
 impl SegmentSet {
@@ -44,7 +47,7 @@ fn newest_rows(segments: &[Arc<Segment>], from: &[u8]) -> Result<Rows> {
     Ok(Box::new(newest.filter(move |row| row.as_ref().map_or(true, &is_wanted))))
 }
 
-/// The rows of several shards in the order of keys; of those that every shard has, one shard's.
+/// The rows of several shards in key order. A row that exists in every shard is returned once.
 pub fn rows_of(sets: &[Arc<SegmentSet>], from: &[u8]) -> Result<Rows> {
     let sources = sets.iter().map(|set| set.rows(from)).collect::<Result<Vec<_>>>()?;
     Ok(Box::new(Newest::new(sources, |row: &DeltaRow| row.key.clone())?))
@@ -65,11 +68,11 @@ pub struct ItemScan {
     at: Option<(usize, (Bucket, ConversationId))>,
 }
 
-/// The next conversation of a source; of one conversation the oldest source's comes first.
+/// A heap key for a source's next conversation. For the same conversation, the oldest source comes first.
 type Turn = Reverse<((Bucket, ConversationId), usize)>;
 
 impl ItemScan {
-    /// Over segments, the oldest first.
+    /// A scan over segments, given oldest first.
     fn new(segments: impl Iterator<Item = Items>) -> Result<ItemScan> {
         let sources: Vec<_> = segments.map(Iterator::peekable).collect();
         let mut scan = ItemScan { sources, turns: BinaryHeap::new(), at: None };

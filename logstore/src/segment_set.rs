@@ -1,7 +1,10 @@
-//! All segments of a shard at one moment, and what they hold together.
+//! The segment set: all segments of a shard at one point in time, and queries across them.
 //!
-//! What always holds: a set never changes; the next one shares the segments that stay. Each segment is the one that the
-//! manifest lists, by shard, range and identity. A file goes only once a manifest without it is durable and its last reader gone.
+//! Invariants:
+//!
+//! - A set is immutable. Its successor shares the segments that remain.
+//! - Each segment matches the manifest in shard, range and identity.
+//! - A file is deleted only after a manifest without it is durable and its last reader is gone.
 
 mod around;
 mod arriving;
@@ -29,15 +32,15 @@ pub struct SegmentSet {
     cache: Arc<BlockCache>,
     manifest: Manifest,
     segments: Vec<Arc<Segment>>,
-    /// Segments that are listed and cannot be read: none, unless the set was opened around damage.
+    /// Listed segments that cannot be read. Empty unless the set was opened with `open_around_damage`.
     left_out: Vec<LeftOut>,
 }
 
-/// What a segment holds of a conversation.
+/// A segment and its directory row for a conversation.
 pub type Held = (Arc<Segment>, DirectoryRow);
 
 impl SegmentSet {
-    /// Opens what a shard's manifest lists. Nothing is changed; see [`SegmentSet::remove_leftovers`].
+    /// Opens the segments in a shard's manifest. Changes nothing; see [`SegmentSet::remove_leftovers`].
     pub fn open(disk: &Arc<dyn Disk>, shard: ShardId, cache: &Arc<BlockCache>) -> Result<SegmentSet> {
         let manifest = match Manifest::load(&**disk, shard)? {
             Some(manifest) => manifest,
@@ -46,19 +49,19 @@ impl SegmentSet {
         SegmentSet::of(disk, manifest, cache)
     }
 
-    /// Opens what a manifest lists that may be anybody's, say a backup's.
+    /// Opens the segments of any manifest, for example that of a backup.
     pub fn of(disk: &Arc<dyn Disk>, manifest: Manifest, cache: &Arc<BlockCache>) -> Result<SegmentSet> {
         let open = |info: &SegmentInfo| open_listed(disk, info, cache).map(Arc::new);
         let segments = manifest.segments().iter().map(open).collect::<Result<_>>()?;
         Ok(SegmentSet { disk: disk.clone(), cache: cache.clone(), manifest, segments, left_out: Vec::new() })
     }
 
-    /// Opens one segment of a manifest, verified to be the one that is listed.
+    /// Opens one segment of a manifest and verifies that it is the one listed.
     pub fn open_listed(disk: &Arc<dyn Disk>, info: &SegmentInfo, cache: &Arc<BlockCache>) -> Result<Segment> {
         open_listed(disk, info, cache)
     }
 
-    /// What is listed.
+    /// The manifest.
     pub fn manifest(&self) -> &Manifest {
         &self.manifest
     }
@@ -68,22 +71,24 @@ impl SegmentSet {
         &self.segments
     }
 
-    /// Makes another manifest the shard's: opens what it adds, makes it durable, then lets go of what it lacks. After an error
-    /// this set stays the right one, unless the error was that of a sync.
+    /// Installs a new manifest for the shard: opens the added segments, makes the manifest durable, then releases the
+    /// removed segments. After an error this set remains valid, unless a sync failed.
     pub fn publish(&self, manifest: Manifest) -> Result<SegmentSet> {
         let next = self.with(manifest)?;
         next.store_after(self)?;
         Ok(next)
     }
 
-    /// What another manifest lists, which shares the segments that stay. It is nobody's yet: see [`SegmentSet::store_after`].
+    /// The set for another manifest, sharing the segments that remain. It is not installed yet; see
+    /// [`SegmentSet::store_after`].
     pub fn with(&self, manifest: Manifest) -> Result<SegmentSet> {
         let segments = manifest.segments().iter().map(|info| self.reuse(info)).collect::<Result<Vec<_>>>()?;
         let (disk, cache) = (self.disk.clone(), self.cache.clone());
         Ok(SegmentSet { disk, cache, manifest, segments, left_out: Vec::new() })
     }
 
-    /// Makes this set the shard's, durably, in place of the one before, whose other files go with their last readers.
+    /// Durably installs this set in place of `before`. Files that are only in `before` are deleted when their last
+    /// readers are gone.
     pub fn store_after(&self, before: &SegmentSet) -> Result<()> {
         self.manifest.store(&*self.disk)?;
         let stays =
@@ -92,8 +97,8 @@ impl SegmentSet {
         Ok(())
     }
 
-    /// Removes what a crash has left: temporary files, and segments that the manifest does not list. To be called at start,
-    /// before anything is sealed or merged. States what was removed.
+    /// Removes the leftovers of a crash: temporary files, and segments that the manifest does not list. Call this at
+    /// startup, before anything is sealed or merged. Returns the removed paths.
     pub fn remove_leftovers(&self) -> Result<Vec<String>> {
         let dir = shard_dir(self.manifest.shard());
         let listed: Vec<_> = self.manifest.segments().iter().map(SegmentInfo::path).collect();
@@ -111,8 +116,9 @@ impl SegmentSet {
         Ok(removed)
     }
 
-    /// Verifies each segment, and that they make one log: every conversation goes on in each segment where it ended in the one before,
-    /// which its directory row names; heads tables name what directories hold. Reads everything, changes nothing.
+    /// Verifies each segment, and that together they form one log: each conversation continues where it ended in the
+    /// previous segment, which its directory row refers to, and the heads tables agree with the directories. Reads
+    /// everything and changes nothing.
     pub fn verify(&self) -> Result<()> {
         for segment in &self.segments {
             segment.verify()?;
@@ -121,7 +127,7 @@ impl SegmentSet {
         Ok(())
     }
 
-    /// Verifies what one of its segments says of those before it; no block is read.
+    /// Verifies one segment's references to earlier segments. No block is read.
     pub fn verify_links(&self, segment: &Segment) -> Result<()> {
         for row in segment.directory() {
             self.verify_row(segment, &row?)?;
@@ -178,18 +184,18 @@ impl SegmentSet {
         Ok(None)
     }
 
-    /// What a new segment's directory names as the previous segment of a conversation.
+    /// The previous segment of a conversation, to be recorded in a new segment's directory.
     pub fn previous(&self, conversation: ConversationId, seal: SegmentOrdinal) -> Result<Option<SegmentOrdinal>> {
         Ok(self.head_before(conversation, seal)?.map(|head| head.segment))
     }
 
-    /// The segments that hold a conversation from `lowest` on, newest first. No block is read, and no segment is probed in vain
-    /// but those newer than the newest heads table.
+    /// The segments that hold a conversation from `lowest` on, newest first. No block is read, and only segments newer
+    /// than the newest heads table may be probed without a match.
     pub fn holders(&self, conversation: ConversationId, lowest: SeqId) -> Result<Vec<Held>> {
         self.walk(self.head(conversation)?, |row| row.first > lowest)
     }
 
-    /// Part of a conversation.
+    /// Reads a page of a conversation.
     pub fn page(&self, request: &PageRequest) -> Result<Page> {
         let mut fill = PageFill::new(request.bytes_max);
         let head = self.head(request.conversation)?;
@@ -219,15 +225,15 @@ impl SegmentSet {
         Ok(())
     }
 
-    /// The first record of a conversation above a log index, or one shortly before it: that of the oldest segment with one
-    /// above. `None` if none is sealed. No block is read.
+    /// The first record of a conversation above a log index, or a slightly earlier one: the first record in the oldest
+    /// segment that has one above the index. Returns `None` if no such record is sealed. No block is read.
     pub fn first_above(&self, conversation: ConversationId, index: LogIndex) -> Result<Option<SeqId>> {
         let held = self.walk(self.head(conversation)?, |row| row.last_index > index)?;
         Ok(held.iter().rev().map(|(_, row)| row).find(|row| row.last_index > index).map(|row| row.first))
     }
 
-    /// The record with a message id, among those of a time not before `not_before`: a record is never older than its id by more than
-    /// clocks may differ.
+    /// Finds the record with a message id, among those whose time is at least `not_before`. A record's time never
+    /// precedes the time in its id by more than the allowed clock skew.
     pub fn find_id(
         &self,
         conversation: ConversationId,
@@ -243,7 +249,8 @@ impl SegmentSet {
         Ok(None)
     }
 
-    /// What the state deltas after a seal say of a key, the newest first: `None` if nothing, `Some(None)` that its row is gone.
+    /// Looks up a key in the state deltas after a seal, newest first. Returns `None` if it is absent, and `Some(None)`
+    /// if its row was deleted.
     pub fn delta_get(&self, key: &[u8], after: SegmentOrdinal) -> Result<Option<Option<Bytes>>> {
         for segment in self.segments.iter().rev().take_while(|segment| segment.span().last > after) {
             if let Some(value) = segment.delta_get(key)? {
@@ -253,7 +260,7 @@ impl SegmentSet {
         Ok(None)
     }
 
-    /// Follows a conversation from its head back as long as `goes_on` says so of what was found last.
+    /// Follows a conversation backwards from its head, as long as `goes_on` accepts the last row found.
     fn walk(&self, head: Option<HeadRow>, goes_on: impl Fn(&DirectoryRow) -> bool) -> Result<Vec<Held>> {
         let Some(HeadRow { conversation, segment, .. }) = head else { return Ok(Vec::new()) };
         let (mut held, mut next) = (Vec::new(), Some(segment));
@@ -284,12 +291,12 @@ impl SegmentSet {
     }
 }
 
-/// Opens a file and compares it with what the manifest says of it.
+/// Opens a file and checks it against its manifest entry.
 fn open_listed(disk: &Arc<dyn Disk>, info: &SegmentInfo, cache: &Arc<BlockCache>) -> Result<Segment> {
     open_at(disk, &info.path(), info, cache)
 }
 
-/// The same of a file that may not have its name yet.
+/// Like `open_listed`, for a file that may not have its final name yet.
 fn open_at(disk: &Arc<dyn Disk>, path: &str, info: &SegmentInfo, cache: &Arc<BlockCache>) -> Result<Segment> {
     let path = path.to_owned();
     let segment = match Segment::open(disk, &path, cache) {

@@ -1,11 +1,11 @@
-//! Where the records of one shard are until they are sealed: conversation → (seq_id → slot).
+//! The index of a shard's unsealed records: conversation → (seq_id → slot).
 //!
-//! What always holds: the slots of a conversation are contiguous in `seq` from the first unsealed
-//! one, and rise strictly in log index or (within one entry) in offset.
+//! Invariants: a conversation's slots are contiguous in `seq`, starting at the first unsealed record. They are strictly
+//! increasing in log index or, within one entry, in offset.
 //!
-//! A shard may hold a million conversations with one or two records each, so a conversation costs one row
-//! of a hash table and no allocation until its second record. The table is many small ones: doubling
-//! one big table would stop apply for as long as it takes to move all rows.
+//! A shard may hold a million conversations with one or two records each, so a conversation costs one hash table row
+//! and no allocation until its second record. The table is split into many small ones, because doubling one large table
+//! would stall apply while all rows are moved.
 
 use bytes::Bytes;
 use hashbrown::{HashMap, HashTable};
@@ -14,7 +14,8 @@ use smallvec::SmallVec;
 use crate::id::{ConversationId, LogIndex, Ordinal, SeqId, ServerMsgId, TimeMs, UserId};
 use crate::record::{BodyPlace, RecordHead, RecordKind};
 
-/// One unsealed record: what of its head cannot be read again from its entry, and what lets most be counted without it.
+/// One unsealed record: the header fields that cannot be re-read from its entry, and enough to count most records as
+/// unread without reading the entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Slot {
     /// The entry that holds it.
@@ -30,12 +31,12 @@ pub struct Slot {
     counts: Counts,
 }
 
-/// What whoever counts unread messages has to know of a record. It fills what a slot would leave empty.
+/// The information needed to count a record as unread. It fits into the slot's padding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Counts {
-    /// It does not count, and calls nobody.
+    /// It is not countable and mentions nobody.
     Nothing,
-    /// One message, of whoever has this tag, that calls nobody.
+    /// One message that mentions nobody, from a sender with this tag.
     Message([u8; 3]),
     /// Its entry has to be read.
     Unknown,
@@ -44,7 +45,8 @@ enum Counts {
 const _: () = assert!(size_of::<Slot>() == 40, "a million records cost 40 MB");
 
 impl Slot {
-    /// Whether it is known without its entry that the record calls nobody and, if it counts, is of another than `reader`.
+    /// Whether it is known, without reading the entry, that the record mentions nobody and, if countable, was not sent
+    /// by `reader`.
     pub fn is_plain(&self, reader: UserId) -> bool {
         match self.counts {
             Counts::Nothing => true,
@@ -57,7 +59,7 @@ impl Slot {
 impl Counts {
     fn of(head: &RecordHead) -> Counts {
         match head.kind {
-            // What it changes may call somebody from now on.
+            // The edited message may now mention somebody.
             RecordKind::EDIT => Counts::Unknown,
             kind if !kind.is_countable() => Counts::Nothing,
             kind if kind.has_extras() || head.body == BodyPlace::Removed => Counts::Unknown,
@@ -66,7 +68,7 @@ impl Counts {
     }
 }
 
-/// Tells most users apart; who shares one with the sender reads the entry.
+/// A short hash that distinguishes most users. A reader with the same tag as the sender has to read the entry.
 fn tag(user: UserId) -> [u8; 3] {
     let [.., a, b, c] = user.0.wrapping_mul(0x9E37_79B9_7F4A_7C15).to_le_bytes();
     [a, b, c]
@@ -86,7 +88,7 @@ struct Row {
     slots: SmallVec<[Slot; 1]>,
 }
 
-/// A million conversations make tables of 4,096 rows: the one that doubles takes some 0.1 ms.
+/// With a million conversations each table has 4,096 rows, and doubling one takes about 0.1 ms.
 const TABLES: usize = 256;
 
 impl Default for Unsealed {
@@ -102,8 +104,8 @@ impl Unsealed {
         Unsealed::default()
     }
 
-    /// Looks at where records of these conversations are before they are pushed, so that what is not in the processor's
-    /// cache is waited for together: first at tags, then at rows. What it returns is of no use but to make sure of that.
+    /// Prefetches the rows of these conversations before records are pushed, so that CPU cache misses overlap: first
+    /// the table's tags, then the rows. The return value only keeps the loads from being optimized away.
     pub fn touch(&self, conversations: impl Iterator<Item = ConversationId> + Clone) -> u64 {
         let hashes = conversations.map(hash);
         let mut tags = 0;
@@ -117,8 +119,8 @@ impl Unsealed {
         rows.fold(tags, |seen, row| seen ^ row.slots.last().map_or(0, |slot| slot.index.0))
     }
 
-    /// Adds a record; `command_offset` is where its command starts in the payload of entry `head.index`,
-    /// `made_body` its body if apply made it. Panics if `head.seq` is not the next of its conversation.
+    /// Adds a record. `command_offset` is the offset of its command in the payload of entry `head.index`, and
+    /// `made_body` is its body if apply generated it. Panics if `head.seq` is not the next in its conversation.
     pub fn push(&mut self, head: &RecordHead, command_offset: u32, made_body: Option<Bytes>) {
         let row = self.row_or_new(head.conversation, head.seq);
         assert_eq!(row.next(), head.seq, "conversation {}: records are pushed in order", head.conversation);
@@ -148,7 +150,7 @@ impl Unsealed {
         row.slots.get(usize::try_from(place).ok()?).copied()
     }
 
-    /// Those of the records `from..=to` of a conversation that are held, in order.
+    /// The records of a conversation in `from..=to` that are held, in order.
     pub fn slots(&self, conversation: ConversationId, from: SeqId, to: SeqId) -> &[Slot] {
         let Some(row) = self.row(conversation) else { return &[] };
         let place = |seq: u64| seq.saturating_sub(row.first.0).min(row.slots.len() as u64) as usize;
@@ -160,7 +162,7 @@ impl Unsealed {
         self.tables.iter().flatten().map(|row| (row.conversation, row.first, row.slots.as_slice()))
     }
 
-    /// The body of a record that apply made.
+    /// The body of a record that apply generated.
     pub fn made_body(&self, conversation: ConversationId, seq: SeqId) -> Option<Bytes> {
         self.made_bodies.get(&(conversation, seq)).cloned()
     }
@@ -172,7 +174,7 @@ impl Unsealed {
         (place < row.slots.len()).then(|| SeqId(row.first.0 + place as u64))
     }
 
-    /// How many records are held.
+    /// The number of records held.
     pub fn len(&self) -> u64 {
         self.records
     }
@@ -202,7 +204,8 @@ impl Row {
     }
 }
 
-/// Ids are given by the server, often in sequence: a multiplication spreads them, no keyed hash is needed.
+/// Ids are assigned by the server, often sequentially, so a multiplication spreads them well enough and no keyed hash
+/// is needed.
 fn hash(conversation: ConversationId) -> u64 {
     const ODD: u128 = 0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835;
     let product = conversation.0.wrapping_mul(ODD) ^ (conversation.0 >> 64);
@@ -210,7 +213,7 @@ fn hash(conversation: ConversationId) -> u64 {
     folded.wrapping_mul(0xD6E8_FEB8_6659_FD93) ^ (folded >> 32)
 }
 
-/// Bits 24 to 31: the table's own probing uses the lowest and the highest ones.
+/// Selects a table by bits 24 to 31, because the table's own probing uses the lowest and highest bits.
 fn table(hash: u64) -> usize {
     (hash >> 24) as usize % TABLES
 }

@@ -1,4 +1,4 @@
-//! A run of one shard's log in a file of its own: what saves keep, so that points between them can be restored.
+//! Entry files: a range of one shard's log in its own file. Backups keep them for point-in-time restore.
 //!
 //! ```text
 //! header                                                                                    block, one behind the other
@@ -11,11 +11,12 @@
 //! raw:  entries x { term u64 | kind u8: 0 blank, 1 commands, 2 membership | length u32 | payload }
 //! ```
 //!
-//! Little-endian; the CRCs are those of the journal. That of a block covers the header's CRC (u32) and the block's offset (u64) before all of the
-//! block behind its own: a block verifies in its own place of its own file only. Entries are those after `after` up to `upto`, in order.
+//! Integers are little-endian, and the CRC is the same as in the journal. A block's CRC covers the header's CRC (u32),
+//! the block's offset (u64), and then the rest of the block, so a block verifies only at its own position in its own
+//! file. The file holds the entries above `after` and up to `upto`, in order.
 //!
-//! What always holds: no length is used before it was checked, nothing is given of a block that does not verify, and a file that ends before
-//! `upto`, or goes on behind it, is an error.
+//! Invariants: every length is checked before use. Nothing is returned from a block that fails to verify. A file that
+//! ends before `upto` or continues after it is an error.
 
 mod read;
 mod write;
@@ -31,44 +32,44 @@ const VERSION: u32 = 1;
 const HEADER_BYTES: usize = 64;
 const BLOCK_HEADER_BYTES: usize = 16;
 const ENTRY_HEADER_BYTES: usize = 13;
-/// A block is written when it has so many bytes.
+/// A block is written once it reaches this size.
 const BLOCK_BYTES: usize = 1 << 20;
-/// Far more than a node takes for one entry.
+/// Maximum entry size, far above what a node accepts.
 const ENTRY_BYTES_MAX: usize = 64 << 20;
-/// What a block may hold uncompressed: almost a whole one, and the largest entry behind it.
+/// Maximum uncompressed block size: an almost full block followed by the largest entry.
 const RAW_BYTES_MAX: usize = BLOCK_BYTES + ENTRY_HEADER_BYTES + ENTRY_BYTES_MAX;
 
-/// Which entries a file has.
+/// The range of entries in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntriesHead {
-    /// Of this shard,
+    /// The shard.
     pub shard: ShardId,
-    /// in this history,
+    /// The history id.
     pub history: HistoryId,
-    /// above this one
+    /// The entry before the first one.
     pub after: LogIndex,
-    /// up to this one.
+    /// The last entry.
     pub upto: LogIndex,
 }
 
-/// Why entries cannot be read or written.
+/// An error reading or writing an entry file.
 #[derive(Debug, thiserror::Error)]
 pub enum EntriesError {
-    /// The operating system refused.
+    /// An I/O error.
     #[error(transparent)]
     Io(#[from] std::io::Error),
     /// The file is of a format this program does not know.
     #[error("format version {0}: this program reads up to {VERSION}")]
     Newer(u32),
-    /// Bytes are not what was written, or are missing.
+    /// The data is corrupt or truncated.
     #[error("at offset {offset}: {what}")]
     Bad {
         /// Where the header or block begins.
         offset: u64,
-        /// What is wrong.
+        /// The problem.
         what: &'static str,
     },
-    /// An entry that does not follow, or is larger than a file takes.
+    /// An entry is out of sequence or too large.
     #[error("entry {0} cannot be written here")]
     Unfit(LogIndex),
 }

@@ -1,4 +1,4 @@
-//! Reads a file of entries from front to back, a block at a time.
+//! Reads an entry file sequentially, one block at a time.
 
 use std::io::{ErrorKind, Read};
 
@@ -11,16 +11,16 @@ use super::{
 use crate::Entry;
 use crate::id::{HistoryId, LogId, LogIndex, NodeId, ShardId, Term};
 
-/// A file of entries that is being read: gives them in order, or what is wrong, and nothing after that.
+/// An iterator over the entries in a file. It ends after the first error.
 pub struct EntriesReader<R> {
     input: R,
     head: EntriesHead,
     header_crc: u32,
-    /// The last entry given.
+    /// The last entry returned.
     last: LogIndex,
     /// Where the next block begins.
     offset: u64,
-    /// Of the block that is being given: what is left of it, and how many entries that are.
+    /// The unread part of the current block. `left` counts the entries in it.
     block: Bytes,
     left: u32,
     has_ended: bool,
@@ -55,7 +55,7 @@ impl<R: Read> EntriesReader<R> {
         Ok(EntriesReader { input, head, header_crc, last: after, offset, block, left: 0, has_ended: false })
     }
 
-    /// Which entries it has.
+    /// The range of entries in the file.
     pub fn head(&self) -> EntriesHead {
         self.head
     }
@@ -91,7 +91,7 @@ impl<R: Read> EntriesReader<R> {
         if !possible {
             return Err(self.bad("a block states impossible lengths"));
         }
-        // Memory grows with what is there, not with what is stated.
+        // Allocate for the bytes actually present, not for the declared length.
         let mut stored = Vec::new();
         self.input.by_ref().take(stored_len as u64).read_to_end(&mut stored)?;
         if stored.len() < stored_len || crc != block_crc(self.header_crc, self.offset, [&head[4..], &stored]) {
@@ -116,7 +116,7 @@ impl<R: Read> EntriesReader<R> {
             return None;
         }
         self.last = self.last.next();
-        // A copy: a small entry that somebody keeps shall not keep a block.
+        // Copy, so that keeping a small entry does not keep its whole block alive.
         let payload = Bytes::copy_from_slice(&self.block.split_to(len));
         Some(Entry { id: LogId { term, leader: NodeId(0), index: self.last }, kind, payload })
     }

@@ -1,4 +1,4 @@
-//! Writes a file of entries from front to back.
+//! Writes an entry file sequentially.
 
 use std::io::Write;
 
@@ -11,7 +11,7 @@ use super::{
 use crate::Entry;
 use crate::id::LogIndex;
 
-/// As segments are compressed.
+/// The same compression level as segments.
 const ZSTD_LEVEL: i32 = 1;
 
 /// A file of entries that is being written.
@@ -20,7 +20,7 @@ pub struct EntriesWriter<W> {
     head: EntriesHead,
     header_crc: u32,
     compressor: Compressor<'static>,
-    /// The last entry taken.
+    /// The last entry added.
     last: LogIndex,
     /// Where the next block begins.
     offset: u64,
@@ -46,7 +46,7 @@ impl<W: Write> EntriesWriter<W> {
         Ok(EntriesWriter { out, head, header_crc, compressor, last, offset, raw, count: 0 })
     }
 
-    /// Takes the next entry.
+    /// Adds the next entry.
     pub fn push(&mut self, entry: &Entry) -> Result<(), EntriesError> {
         let index = entry.id.index;
         if index != self.last.next() || index > self.head.upto || entry.payload.len() > ENTRY_BYTES_MAX {
@@ -60,7 +60,7 @@ impl<W: Write> EntriesWriter<W> {
         if self.raw.len() >= BLOCK_BYTES { self.block() } else { Ok(()) }
     }
 
-    /// Writes what is left; every entry was given. States what it was written to.
+    /// Flushes the last block and returns the output. All entries must have been added.
     pub fn finish(mut self) -> Result<W, EntriesError> {
         if self.last != self.head.upto {
             return Err(EntriesError::Unfit(self.last.next()));

@@ -68,7 +68,7 @@ impl Disk for RealDisk {
     }
 }
 
-/// The names in a directory of what is of a kind, sorted.
+/// The sorted names of the directory entries of the wanted type.
 fn names(dir: &Path, is_wanted: impl Fn(fs::FileType) -> bool) -> io::Result<Vec<String>> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -77,7 +77,7 @@ fn names(dir: &Path, is_wanted: impl Fn(fs::FileType) -> bool) -> io::Result<Vec
     let mut names = Vec::new();
     for entry in entries {
         let entry = entry?;
-        // A name that is not UTF-8 is none of ours.
+        // Skein never creates names that are not UTF-8.
         if let (true, Ok(name)) = (is_wanted(entry.file_type()?), entry.file_name().into_string()) {
             names.push(name);
         }
@@ -87,7 +87,7 @@ fn names(dir: &Path, is_wanted: impl Fn(fs::FileType) -> bool) -> io::Result<Vec
 }
 
 fn sync_names(dir: &Path) -> io::Result<()> {
-    // A relative root of one part has the parent "".
+    // The parent of a relative path with one component is "".
     let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
     File::open(dir)?.sync_all()
 }
@@ -121,7 +121,7 @@ impl DataFile for RealFile {
 
     fn allocate(&self, len: u64) -> io::Result<()> {
         match rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::empty(), 0, len) {
-            // Not every file system can; zeros are written afterwards in any case.
+            // Not every file system supports this. Zeros are written afterwards in any case.
             Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
             result => Ok(result?),
         }

@@ -1,8 +1,8 @@
-//! The only door to data files.
+//! The disk abstraction through which all data files are accessed.
 //!
-//! What always holds: paths are relative to the data directory and use `/`; bytes written are durable only
-//! after [`DataFile::sync_data`], names (created, renamed, removed) only after [`Disk::sync_dir`]. A failed
-//! sync is never retried: what it was to make durable may be lost while the next sync says it is well.
+//! Invariants: paths are relative to the data directory and use `/`. Written bytes are durable only after
+//! [`DataFile::sync_data`], and created, renamed or removed names only after [`Disk::sync_dir`]. A failed sync is never
+//! retried, because its data may be lost even if the next sync succeeds.
 
 pub mod disk;
 pub mod faulty;
@@ -28,13 +28,13 @@ pub trait Disk: Send + Sync + 'static {
     fn create_dir(&self, dir: &str) -> io::Result<()>;
     /// The names of the files in a directory, sorted; empty if there is no such directory.
     fn list(&self, dir: &str) -> io::Result<Vec<String>>;
-    /// The names of the directories in a directory that hold anything, sorted; empty if there is no such directory.
+    /// The sorted names of a directory's non-empty subdirectories. Empty if the directory does not exist.
     fn list_dirs(&self, dir: &str) -> io::Result<Vec<String>>;
     /// Opens a file that exists, for reading and writing.
     fn open(&self, path: &str) -> io::Result<Arc<dyn DataFile>>;
     /// Creates a file that must not exist, empty. Its name is durable after [`Disk::sync_dir`].
     fn create(&self, path: &str) -> io::Result<Arc<dyn DataFile>>;
-    /// Gives a file another name, in place of a file that may have it. Durable after [`Disk::sync_dir`].
+    /// Renames a file, replacing any existing file with that name. Durable after [`Disk::sync_dir`].
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Removes a name. Durable after [`Disk::sync_dir`].
     fn remove(&self, path: &str) -> io::Result<()>;
@@ -48,11 +48,11 @@ pub trait DataFile: Send + Sync {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
     /// Writes all bytes. After an error any part of them may have been written.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
-    /// [`DataFile::write_at`], which also says what the bytes are for: only a disk that counts wants to know.
+    /// Like [`DataFile::write_at`], with the purpose of the bytes. Only a counting disk uses that.
     fn write_as(&self, bytes: &[u8], offset: u64, _parts: Parts) -> io::Result<()> {
         self.write_at(bytes, offset)
     }
-    /// Makes all bytes written before the call durable; states how long the device took.
+    /// Makes all bytes written before the call durable, and returns how long the device took.
     fn sync_data(&self) -> io::Result<Duration>;
     /// Bytes in the file.
     fn len(&self) -> io::Result<u64>;
@@ -60,9 +60,9 @@ pub trait DataFile: Send + Sync {
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
-    /// Cuts or extends (with zeros) the file.
+    /// Truncates the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Takes the space for the first `len` bytes now, so that writing them cannot fail for lack of it.
+    /// Allocates space for the first `len` bytes, so that writing them cannot fail for lack of space.
     fn allocate(&self, len: u64) -> io::Result<()>;
 }
 
@@ -79,7 +79,7 @@ pub fn real(root: &Path) -> Arc<dyn Disk> {
     disk
 }
 
-/// The real file system, rooted at a directory in which nothing can be changed.
+/// A read-only view of the real file system, rooted at a directory.
 pub fn read_only(root: &Path) -> Arc<dyn Disk> {
     Arc::new(read_only::ReadOnlyDisk::new(root))
 }
@@ -89,7 +89,7 @@ pub fn scratch(below: Arc<dyn Disk>) -> Arc<dyn Disk> {
     Arc::new(scratch::ScratchDisk::new(below))
 }
 
-/// Fills as much of `buffer` as the file has from `offset` on; states how much that was.
+/// Reads from `offset` until `buffer` is full or the file ends, and returns the number of bytes read.
 pub(crate) fn read_full<F: DataFile + ?Sized>(file: &F, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
     let mut filled = 0;
     while filled < buffer.len() {
@@ -103,9 +103,9 @@ pub(crate) fn read_full<F: DataFile + ?Sized>(file: &F, buffer: &mut [u8], offse
     Ok(filled)
 }
 
-/// Adds what was attempted to an error of the system.
+/// Adds the operation and path to an I/O error.
 pub(crate) trait Context<T> {
-    /// `operation` on `path` failed.
+    /// Converts an I/O error into one that names `operation` and `path`.
     fn context(self, operation: &'static str, path: &str) -> Result<T>;
 }
 

@@ -1,8 +1,8 @@
-//! A page cache that dies with its process, for builds with the feature `plants`: what was written reaches the disk below when it is
-//! synced, so that kill -9 loses what a power cut would.
+//! An in-process page cache, for builds with the `plants` (injected bugs) feature. Writes reach the underlying disk
+//! only when synced, so `kill -9` loses what a power cut would.
 //!
-//! What always holds: readers see every write at once; all handles of a path share its writes; names, lengths and allocations are not cached. With
-//! [`Plant::DropSync`] most syncs of the journal do nothing.
+//! Invariants: readers see every write at once, and all handles of a path share its writes. Names, lengths and
+//! allocations are not cached. With [`Plant::DropSync`], most journal syncs do nothing.
 
 use std::collections::HashMap;
 use std::io;
@@ -15,18 +15,19 @@ use parking_lot::Mutex;
 use super::{DataFile, Disk};
 use crate::plants::{Plant, is_planted};
 
-/// Of so many syncs of a journal file all but one are dropped.
+/// Only one in this many syncs of a journal file takes effect.
 const SYNCS_A_DROP: u64 = 8;
-/// Those that make a file's header and checkpoint durable are not: a file without them is refused, and nobody would be told anything false.
+/// Syncs of data below this offset, a file's header and checkpoint, are never dropped. A file without them is refused,
+/// so the bug would produce no wrong answer.
 const DROPPED_FROM: u64 = 8 << 10;
 
-/// A disk whose unsynced writes are in this process.
+/// A disk that keeps unsynced writes in this process's memory.
 pub struct PageCacheDisk {
     below: Arc<dyn Disk>,
     files: Arc<Files>,
 }
 
-/// Every file that was ever opened, by path: what is unsynced outlives its handles.
+/// Every file ever opened, by path, because unsynced data outlives a file's handles.
 type Files = Mutex<HashMap<String, Arc<CachedFile>>>;
 
 struct CachedFile {
@@ -39,7 +40,7 @@ struct CachedFile {
 }
 
 impl PageCacheDisk {
-    /// Before `below`.
+    /// Puts a page cache in front of `below`.
     pub fn new(below: Arc<dyn Disk>) -> PageCacheDisk {
         PageCacheDisk { below, files: Arc::default() }
     }
@@ -104,7 +105,8 @@ impl CachedFile {
         unsynced.drain(..).try_for_each(|(offset, bytes)| self.file.write_at(&bytes, offset))
     }
 
-    /// What the system does by itself: no file of the journal keeps what is older than another's last sync.
+    /// Imitates the kernel's background writeback, so that no journal file holds unsynced data older than another's
+    /// last sync.
     fn write_back_journal(&self) -> io::Result<()> {
         let files = self.files.upgrade().map_or_else(Vec::new, |files| files.lock().values().cloned().collect());
         files.iter().filter(|file| file.is_journal).try_for_each(|file| file.flush(&mut file.unsynced.lock()))
@@ -164,7 +166,7 @@ fn end_of(unsynced: &[(u64, Vec<u8>)]) -> u64 {
     unsynced.iter().map(|(offset, bytes)| offset + bytes.len() as u64).max().unwrap_or(0)
 }
 
-/// Lays the part of `bytes`, which begin at `at`, over the part of `buffer`, which begins at `offset`, that they share.
+/// Copies the overlapping part of `bytes`, which starts at file offset `at`, into `buffer`, which starts at `offset`.
 fn lay_over(buffer: &mut [u8], offset: u64, bytes: &[u8], at: u64) {
     let (first, end) = (at.max(offset), (at + bytes.len() as u64).min(offset + buffer.len() as u64));
     if first < end {

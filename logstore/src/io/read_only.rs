@@ -1,7 +1,7 @@
-//! The real disk for those who only look: nothing can be changed through it.
+//! A read-only view of the real disk.
 //!
-//! What always holds: files are opened for reading only, so that the system itself refuses a write; names and directories
-//! are never touched. It works on a file system that is mounted read-only.
+//! Invariants: files are opened read-only, so the operating system itself refuses writes. Names and directories are
+//! never changed. It works on a file system that is mounted read-only.
 
 use std::fs::File;
 use std::io;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::disk::{RealDisk, RealFile};
 use super::{DataFile, Disk};
 
-/// A directory of the file system that is only looked at.
+/// A directory of the file system, opened for reading only.
 pub(super) struct ReadOnlyDisk {
     root: PathBuf,
     real: RealDisk,

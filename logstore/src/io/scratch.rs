@@ -1,7 +1,7 @@
-//! A disk on which nothing is changed, though it takes all changes: they stay in memory and are forgotten with it.
+//! A copy-on-write overlay disk. It accepts all changes, keeps them in memory, and discards them when dropped.
 //!
-//! What always holds: nothing is written to the disk below, which is best opened so that it cannot be; memory is taken for
-//! pages that are written, not for those that are read.
+//! Invariants: nothing is written to the underlying disk, which should preferably be opened read-only. Only written
+//! pages use memory, not those that are read.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -14,7 +14,7 @@ use super::{DataFile, Disk};
 
 const PAGE_BYTES: usize = 4096;
 
-/// A disk above another.
+/// An in-memory overlay on another disk.
 pub(super) struct ScratchDisk {
     below: Arc<dyn Disk>,
     names: Mutex<Names>,
@@ -28,7 +28,7 @@ struct Names {
     gone: BTreeSet<String>,
 }
 
-/// A file as it would be.
+/// A file with its in-memory changes.
 struct Scratch {
     below: Option<Arc<dyn DataFile>>,
     state: Mutex<State>,
@@ -36,7 +36,7 @@ struct Scratch {
 
 struct State {
     len: u64,
-    /// Up to where the file below still says what the file holds.
+    /// The length up to which the underlying file's content is still valid.
     below_len: u64,
     pages: HashMap<u64, Box<[u8; PAGE_BYTES]>>,
 }
@@ -130,7 +130,7 @@ impl State {
 }
 
 impl Scratch {
-    /// Reads what one page has of a range that lies in it.
+    /// Reads a range that lies within one page.
     fn read_page(&self, state: &State, into: &mut [u8], offset: u64) -> io::Result<()> {
         let (page, begin) = (offset / PAGE_BYTES as u64, offset as usize % PAGE_BYTES);
         match state.pages.get(&page) {
@@ -150,7 +150,7 @@ impl Scratch {
     }
 }
 
-/// The parts of a range that lie in one page each: where in the range, and where in the file.
+/// Splits a range at page boundaries. Yields each part's position in the range and its file offset.
 fn parts(len: usize, offset: u64) -> impl Iterator<Item = (std::ops::Range<usize>, u64)> {
     let mut at = 0;
     std::iter::from_fn(move || {

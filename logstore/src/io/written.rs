@@ -1,8 +1,8 @@
-//! Counts the bytes that are written to data files, by what they are for.
+//! Counts the bytes written to data files, by purpose.
 //!
-//! What always holds: every byte that reaches a file of a counted disk through [`DataFile::write_at`] or
-//! [`DataFile::write_as`] is counted once, under one [`Part`]: the one its path names, unless the writer says better. What
-//! a file system adds to it (its own journal, whole pages for parts of them) is not seen from here.
+//! Invariant: every byte written to a counted disk through [`DataFile::write_at`] or [`DataFile::write_as`] is counted
+//! once, under one [`Part`]. The path determines the part, unless the writer specifies it. File system overhead, such
+//! as its own journal or rounding to whole pages, is not visible here.
 
 use std::io;
 use std::sync::Arc;
@@ -11,24 +11,24 @@ use std::time::Duration;
 
 use super::{DataFile, Disk};
 
-/// What written bytes are for.
+/// The purpose of written bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Part {
-    /// Blocks of the journal: what was appended, with heads and padding.
+    /// Journal blocks: the appended data, with headers and padding.
     JournalBlocks,
-    /// Entries written once more, so that an old journal file can go.
+    /// Entries copied forward, so that an old journal file can be released.
     JournalCopies,
-    /// Empty blocks that prove the one before them.
+    /// Empty blocks that prove that the previous block was synced.
     JournalProofs,
-    /// What a journal file begins with: header and checkpoint.
+    /// The header and checkpoint at the start of each journal file.
     JournalCheckpoints,
-    /// Zeros in new journal files, and in recycled ones that must hold nothing of before.
+    /// Zeros written to new journal files, and to recycled ones that must keep no old data.
     JournalZeros,
     /// Segments made of one generation each.
     Seals,
-    /// Segments made of seals.
+    /// Segments merged from sealed generations.
     MergesL1,
-    /// Segments made of merges.
+    /// Segments merged from merged segments.
     MergesL2,
     /// State stores.
     Store,
@@ -54,7 +54,7 @@ impl Part {
         Part::Other,
     ];
 
-    /// As metrics and reports call it.
+    /// Its name in metrics and reports.
     pub fn name(self) -> &'static str {
         match self {
             Part::JournalBlocks => "journal_blocks",
@@ -71,7 +71,7 @@ impl Part {
         }
     }
 
-    /// What a path is for: the layout is drawn in `docs/format.md`.
+    /// The purpose of the file at `path`. See `docs/format.md` for the directory layout.
     fn of(path: &str) -> Part {
         let (dir, name) = path.split_once('/').unwrap_or(("", path));
         let file = name.rsplit('/').next().unwrap_or(name);
@@ -90,7 +90,7 @@ impl Part {
     }
 }
 
-/// Of what one write consists: all of it is for one part, but for so many bytes that are for another.
+/// The breakdown of one write: one main part, and optionally some bytes of another.
 #[derive(Clone, Copy, Debug)]
 pub struct Parts {
     most: Part,
@@ -103,7 +103,7 @@ impl Parts {
         Parts { most: part, some: (part, 0) }
     }
 
-    /// All bytes are for `most`, but for so many that are for another; `most` is what the write counts for.
+    /// Attributes `bytes` bytes to `part`, and the rest and the write call itself to `most`.
     pub fn but(most: Part, bytes: u64, part: Part) -> Parts {
         Parts { most, some: (part, bytes) }
     }
@@ -122,7 +122,7 @@ impl Written {
         self.bytes[part as usize].load(Ordering::Relaxed)
     }
 
-    /// Calls that wrote; one for several parts counts for that of most bytes.
+    /// The number of write calls. A mixed write counts for its main part.
     pub fn writes(&self, part: Part) -> u64 {
         self.writes[part as usize].load(Ordering::Relaxed)
     }

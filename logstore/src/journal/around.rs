@@ -1,9 +1,13 @@
-//! Reads around damage: brings back what of a journal is sound, for a node that will write nothing.
+//! Read-only recovery: opens the intact part of a corrupt journal, for a node that will write nothing.
 //!
-//! What always holds: nothing is changed. Of each shard the entries are a prefix of what its log held, and each of them is what
-//! was appended: after damage a shard's log goes on only if the next entry follows the last one in the same term (the
-//! leader of a term never takes back what it appended), if a checkpoint states that nothing was lost, or if a purge says that
-//! segments hold all before it. Otherwise it ends where the damage began.
+//! Invariants: nothing is modified. Each shard's entries are a prefix of its original log, exactly as they were
+//! appended. After a corrupt region, a shard's log continues only in one of these cases, and otherwise ends where the
+//! corruption begins:
+//!
+//! - The next entry directly follows the last one in the same term, since a leader never withdraws what it appended in
+//!   its term.
+//! - A checkpoint shows that nothing was lost.
+//! - A purge shows that segments hold everything before it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,16 +32,16 @@ use super::scan::{Found, Scan};
 use super::state::{ShardState, Shared, State};
 use super::{Journal, JournalOptions, WriterEnd};
 
-/// What a journal has lost.
+/// The corruption found in a journal.
 #[derive(Debug, Default)]
 pub struct JournalDamage {
-    /// What is wrong, file by file.
+    /// The errors found, file by file.
     pub found: Vec<Error>,
-    /// The last sound entry of each shard whose log went on, or may have gone on, where the damage is.
+    /// The last intact entry of each shard whose log continued, or may have continued, in a corrupt region.
     pub ends: BTreeMap<ShardId, LogIndex>,
 }
 
-/// Opens a journal for reading alone, whatever of it is damaged.
+/// Opens a journal read-only, however corrupt it is.
 pub(super) fn open(disk: Arc<dyn Disk>, mut options: JournalOptions) -> Result<(Journal, JournalDamage)> {
     options.check()?;
     let mut around = Around::default();
@@ -75,29 +79,29 @@ pub(super) fn open(disk: Arc<dyn Disk>, mut options: JournalOptions) -> Result<(
     Ok((Journal { shared, writer }, damage))
 }
 
-/// A replay that goes on behind damage.
+/// A replay that continues past corruption.
 #[derive(Default)]
 struct Around {
     found: Vec<Error>,
     replay: Replay,
     trust: HashMap<ShardId, Trust>,
     aside: Vec<SetAside>,
-    /// Whether the oldest file's checkpoint was read: it says where logs began before.
+    /// Whether the oldest file's checkpoint has been read. It says where each log stood before that file.
     has_begun: bool,
 }
 
-/// Whether what follows in the log of a shard can be believed to follow.
+/// Whether a shard's next frames can be trusted to continue its log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Trust {
     #[default]
     Whole,
-    /// Something may be lost after its last entry.
+    /// Entries may have been lost after its last one.
     Doubted,
-    /// Something is lost: its log ends.
+    /// Entries were lost, so its log ends here.
     Cut,
 }
 
-/// A shard as far as it is replayed.
+/// A shard's replay state and trust level.
 struct Believed<'a> {
     replayed: &'a mut Replayed,
     trust: &'a mut Trust,
@@ -125,7 +129,7 @@ impl Around {
         Ok(self.of_one_journal(used))
     }
 
-    /// A file of another journal has nothing to say in this one.
+    /// Keeps only the files of this journal, and reports those of any other.
     fn of_one_journal(&mut self, used: Vec<Candidate>) -> Vec<Candidate> {
         let mut counts = BTreeMap::<u64, usize>::new();
         used.iter().for_each(|file| *counts.entry(file.ready.head.journal).or_default() += 1);
@@ -157,7 +161,7 @@ impl Around {
         }
     }
 
-    /// Everything that follows has to prove that it does.
+    /// Records corruption. Every shard's next frames must now prove that they continue its log.
     fn lost(&mut self, error: Error) {
         self.found.push(error);
         self.trust.values_mut().filter(|trust| **trust == Trust::Whole).for_each(|trust| *trust = Trust::Doubted);
@@ -214,14 +218,14 @@ impl Around {
     }
 }
 
-/// A shard that is first heard of behind damage has lost what came before, unless this is its first entry.
+/// A shard first seen after corruption has lost its earlier entries, unless this is entry 1.
 fn first_trust(is_behind_damage: bool, frame: &FrameHead) -> Trust {
     let is_first = frame.kind == FrameKind::Entry && frame.id.index == LogIndex(1);
     if is_behind_damage && !is_first { Trust::Cut } else { Trust::Whole }
 }
 
 impl Believed<'_> {
-    /// A checkpoint states where the log ended.
+    /// Compares the log's end with the one recorded in a checkpoint.
     fn ends_at(&mut self, stated: Option<LogId>) {
         *self.trust = match *self.trust {
             Trust::Cut => Trust::Cut,
@@ -234,7 +238,7 @@ impl Believed<'_> {
         let last = self.replayed.marks.last;
         match head.kind {
             FrameKind::Entry if head.copy => {
-                // One that fits nothing is of an entry that is lost.
+                // A copy that matches nothing belongs to a lost entry.
                 let _ = self.replayed.copy(head, at);
             }
             FrameKind::Entry => self.entry(head, last, at),
@@ -274,7 +278,7 @@ impl Believed<'_> {
     }
 }
 
-/// What is sound of a shard, and whether all is there that lay before the oldest file.
+/// Returns a shard's intact state, and whether all its entries from before the oldest file are present.
 fn finish(mut replayed: Replayed) -> (ShardState, bool) {
     let gone = replayed.before_oldest.missing();
     if let Some(gone) = &gone {

@@ -1,8 +1,7 @@
-//! A batch: work that is written as one block.
+//! A batch: the operations that are written as one block.
 //!
-//! What always holds: the frames of a batch's works lie in its block, one behind the other, in the order of the works. They were
-//! made, CRC included, by whoever asked, not by the writer and not under the lock: all that is left to the writer is a
-//! header and the block's own CRC.
+//! Invariant: the operations' frames are contiguous in the block, in the order of the operations. Callers encode the
+//! frames and their CRCs outside the lock, so the writer only adds the header and the block's own CRC.
 
 use std::ops::Range;
 
@@ -12,7 +11,7 @@ use super::block::{BLOCK_HEAD, BlockBuilder};
 use super::frame::{self, FrameHead, FrameKind, frame_len};
 use super::{Completion, Entry, Vote};
 
-/// One thing to be written, and who waits for it.
+/// One operation to write, and its completion callback.
 pub(crate) struct Work {
     pub shard: ShardId,
     pub what: What,
@@ -21,7 +20,7 @@ pub(crate) struct Work {
     pub done: Option<Completion>,
 }
 
-/// What is to be written.
+/// The kind of operation.
 pub(crate) enum What {
     /// Entries from `first` to `last`, appended in the shard's `round`.
     Append {
@@ -29,7 +28,7 @@ pub(crate) enum What {
         last: LogId,
         round: u32,
     },
-    /// An append without entries: it waits for what its shard asked for before.
+    /// An append without entries, which waits for the shard's earlier operations.
     Nothing,
     Vote(Vote),
     Truncate(Option<LogId>),
@@ -45,7 +44,7 @@ impl What {
         }
     }
 
-    /// The frame of what is no append.
+    /// Encodes the frame of an operation other than an append.
     pub fn framed(&self, shard: ShardId) -> Framed {
         let mut framed = Framed::default();
         match self {
@@ -65,7 +64,7 @@ impl Work {
     }
 }
 
-/// Frames that have no place yet.
+/// Encoded frames that are not yet in a block.
 #[derive(Default)]
 pub(crate) struct Framed {
     pub bytes: Vec<u8>,
@@ -89,7 +88,7 @@ impl Framed {
     }
 }
 
-/// Works and their block.
+/// Operations and the block that holds their frames.
 pub(crate) struct Batch {
     pub block: BlockBuilder,
     pub works: Vec<Work>,
@@ -100,24 +99,24 @@ impl Batch {
         Batch { block: BlockBuilder::new(BLOCK_HEAD), works: Vec::new() }
     }
 
-    /// Forgets everything but its buffers.
+    /// Empties the batch, keeping its buffers.
     pub fn clear(&mut self) {
         self.block.clear();
         self.works.clear();
     }
 
-    /// Whether frames of so many bytes have room in it if it is to hold so many at most; an empty one takes any.
+    /// Whether `bytes` more bytes of frames fit within `bytes_max`. An empty batch accepts any size.
     pub fn fits(&self, bytes: usize, bytes_max: usize) -> bool {
         self.works.is_empty() || self.block.len() - BLOCK_HEAD + bytes <= bytes_max
     }
 
-    /// Adds work whose `count` frames these are.
+    /// Adds an operation with its `count` encoded frames.
     pub fn add(&mut self, work: Work, frames: &[u8], count: u32) {
         let start = self.block.add_frames(frames, count);
         self.works.push(Work { frames: start..start + frames.len() as u32, ..work });
     }
 
-    /// Adds all that another holds; leaves that one empty.
+    /// Moves all of another batch's contents into this one.
     pub fn append(&mut self, other: &mut Batch) {
         let by = self.block.add_frames(other.block.frames(), other.block.count()) - BLOCK_HEAD as u32;
         let moved = |work: Work| Work { frames: work.frames.start + by..work.frames.end + by, ..work };

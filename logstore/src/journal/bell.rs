@@ -1,17 +1,17 @@
-//! What wakes the writer: its thread, or whoever steps it.
+//! Wakes the journal's writer: either its thread, or the caller that steps it.
 //!
-//! What always holds: a ring that comes while the writer is at work is not lost, because the writer looks at the queue under
-//! the lock that rings follow; ringing takes no lock and allocates nothing.
+//! Invariants: a wakeup that arrives while the writer is busy is not lost, because the writer checks the queue under
+//! the lock that guards each signalled change. Waking takes no lock and allocates nothing.
 
 use std::time::Duration;
 
 use parking_lot::{Condvar, MutexGuard};
 
-/// Called when there may be something for the writer to do. It may be called with the journal's lock held, so it must not call the
+/// Called when the writer may have work. It may be called with the journal's lock held, so it must not call into the
 /// journal.
 pub(crate) type OnRing = Box<dyn Fn() + Send + Sync>;
 
-/// Rung after each change the writer may have waited for.
+/// The writer's wakeup signal, rung after every change that it may be waiting for.
 #[derive(Default)]
 pub(crate) struct Bell {
     thread: Condvar,
@@ -19,7 +19,7 @@ pub(crate) struct Bell {
 }
 
 impl Bell {
-    /// One that wakes no thread and calls instead.
+    /// A signal that calls `on_ring` instead of waking a thread.
     pub fn calling(on_ring: OnRing) -> Bell {
         Bell { thread: Condvar::new(), on_ring: Some(on_ring) }
     }
@@ -33,7 +33,7 @@ impl Bell {
         }
     }
 
-    /// Waits for a ring, at most so long if there is a limit; whether that passed without one.
+    /// Waits for a wakeup, for at most `limit` if given. Returns whether it timed out.
     pub fn wait<T>(&self, guard: &mut MutexGuard<'_, T>, limit: Option<Duration>) -> bool {
         match limit {
             Some(limit) => self.thread.wait_for(guard, limit).timed_out(),

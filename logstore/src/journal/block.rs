@@ -1,8 +1,8 @@
-//! Blocks: what one write and one sync put into a journal file.
+//! Journal blocks. A block is the data written to a journal file by one write and one sync.
 //!
-//! What always holds: a block begins at a multiple of 4 KiB and is built only after everything before it is
-//! synced. So a readable block header proves that all before it once was durable: a bad block *before* one is
-//! rot, and only a bad block with none after it can be a torn tail.
+//! Invariants: a block starts at a multiple of 4 KiB and is built only after everything before it is synced. A readable
+//! block header therefore proves that everything before it was once durable. A bad block *before* such a header is
+//! corruption; only a bad block with no header after it can be a torn tail.
 //!
 //! ```text
 //!  0       4            8      12       16         24             32     40     48     52        56       64
@@ -13,26 +13,27 @@
 //!  then len - 64 bytes of frames, then zeros up to the next multiple of 4 KiB
 //! ```
 //!
-//! `len` counts header and frames. `position` is the block's own. Everything below `durable upto` was synced when the
-//! block was built. `header crc` covers bytes 8 to 64, `body crc` the salt (8 bytes) and then the frames.
+//! `len` counts the header and the frames. `position` is the position of the block itself. Everything below
+//! `durable upto` was synced when the block was built. `header crc` covers bytes 8 to 64; `body crc` covers the salt (8
+//! bytes) followed by the frames.
 
 use std::ops::Range;
 
 use super::frame::{self, FrameHead, u32_at, u64_at};
 use super::position::{Position, align_up};
 
-/// Bytes before a block's frames.
+/// Size of the block header in bytes.
 pub(crate) const BLOCK_HEAD: usize = 64;
 const MAGIC: [u8; 4] = *b"SKBL";
 
-/// What a block is for.
+/// The purpose of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BlockKind {
     /// The frames of one group commit.
     Commit,
-    /// The first of a file: what the journal knew of each shard at that moment.
+    /// The first block of a file: the state of each shard at the time the file was started.
     Checkpoint,
-    /// Empty: its `durable_upto` proves the block before it. The next block overwrites it.
+    /// An empty block whose `durable_upto` proves that the previous block is durable. The next block overwrites it.
     Proof,
 }
 
@@ -50,14 +51,14 @@ pub(crate) struct BlockHead {
 }
 
 impl BlockHead {
-    /// Reads the header of a block of the file life `salt` that begins at `position` and has `room` bytes
-    /// before the end of its file. `None` if there is none.
+    /// Decodes the header of a block at `position`, in the file incarnation identified by `salt`, with `room` bytes
+    /// left before the end of the file. Returns `None` if there is no such header.
     pub fn decode(bytes: &[u8], position: Position, salt: u64, room: u64) -> Option<BlockHead> {
         let head = BlockHead::decode_any(bytes)?;
         (head.salt == salt && head.position == position && u64::from(head.len) <= room).then_some(head)
     }
 
-    /// Reads a header of whichever file and place.
+    /// Decodes a header without checking which file and position it belongs to.
     pub fn decode_any(bytes: &[u8]) -> Option<BlockHead> {
         let head: &[u8; BLOCK_HEAD] = bytes.first_chunk()?;
         if head[..4] != MAGIC || crc32fast::hash(&head[8..]) != u32_at(head, 4) {
@@ -81,12 +82,12 @@ impl BlockHead {
         (block.len as usize >= BLOCK_HEAD).then_some(block)
     }
 
-    /// Whether `body` (all bytes after the header, up to `len`) is what was written.
+    /// Whether `body` (all bytes after the header, up to `len`) matches the header's length and checksum.
     pub fn verifies(&self, body: &[u8]) -> bool {
         body.len() + BLOCK_HEAD == self.len as usize && body_crc(self.salt, body) == self.body_crc
     }
 
-    /// Bytes from this block's begin to the next one's.
+    /// Bytes from the start of this block to the start of the next.
     pub fn stride(&self) -> u64 {
         align_up(u64::from(self.len))
     }
@@ -111,7 +112,7 @@ impl BlockHead {
     }
 }
 
-/// Collects frames and makes them a block; its buffer is used again for the next.
+/// Collects frames into a block. The buffer is reused for the next block.
 pub(crate) struct BlockBuilder {
     bytes: Vec<u8>,
     frames: u32,
@@ -125,14 +126,14 @@ impl BlockBuilder {
         builder
     }
 
-    /// Forgets all frames.
+    /// Removes all frames.
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.bytes.resize(BLOCK_HEAD, 0);
         self.frames = 0;
     }
 
-    /// Adds a frame; gives its offset from the begin of the block.
+    /// Adds a frame and returns its offset from the start of the block.
     pub fn add(&mut self, head: &FrameHead, payload: &[u8]) -> u32 {
         let offset = self.bytes.len();
         frame::encode(&mut self.bytes, head, payload);
@@ -140,7 +141,7 @@ impl BlockBuilder {
         offset as u32
     }
 
-    /// Adds frames that were made elsewhere; gives the offset of the first.
+    /// Adds already encoded frames and returns the offset of the first.
     pub fn add_frames(&mut self, frames: &[u8], count: u32) -> u32 {
         let offset = self.bytes.len();
         self.bytes.extend_from_slice(frames);
@@ -158,12 +159,12 @@ impl BlockBuilder {
         &self.bytes[offsets.start as usize..offsets.end as usize]
     }
 
-    /// How many frames there are.
+    /// The number of frames.
     pub fn count(&self) -> u32 {
         self.frames
     }
 
-    /// Bytes its buffer has room for.
+    /// The capacity of the buffer in bytes.
     pub fn capacity(&self) -> usize {
         self.bytes.capacity()
     }
@@ -178,7 +179,7 @@ impl BlockBuilder {
         align_up(self.bytes.len() as u64)
     }
 
-    /// Writes the header; gives the bytes of the whole block, zeros at the end included.
+    /// Writes the header and returns the whole block, including the zero padding.
     pub fn finish(&mut self, kind: BlockKind, position: Position, durable_upto: Position, salt: u64) -> &[u8] {
         let head = BlockHead {
             kind,
@@ -195,7 +196,7 @@ impl BlockBuilder {
     }
 }
 
-/// Seeded with the salt, so that bytes of a file's former life never verify.
+/// Seeded with the salt, so that data left from a previous use of the file never verifies.
 fn body_crc(salt: u64, body: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&salt.to_le_bytes());

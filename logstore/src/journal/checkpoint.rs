@@ -1,10 +1,12 @@
-//! The checkpoint block: what the journal knows of every shard where a file begins.
+//! The checkpoint block: the state of every shard at the start of a journal file.
 //!
-//! What always holds: it says what the frames *before* the file said, neither more (queued work) nor less. So the
-//! files before it hold nothing but entries, and go as soon as those are purged. It is made of ordinary frames, up
-//! to four a shard (vote, committed, purged or first entry, last entry as a truncation after it): reading it is reading
-//! them. First and last say which entries the files before it held: those that are not purged or truncated later must
-//! turn up as copies once such a file is gone.
+//! Invariant: a checkpoint reflects exactly the frames *before* its file, and excludes operations that are still
+//! queued. Earlier files are therefore needed only for their entries, and can be retired as soon as those are purged.
+//!
+//! A checkpoint consists of ordinary frames and is replayed like any others. There are up to four per shard: the vote,
+//! the committed id, the purged id or first entry, and the last entry (encoded as a truncation after it). The first and
+//! last entries give the range held by earlier files. Once such a file is gone, each of its entries must appear as a
+//! copy, unless it was purged or truncated later.
 
 use std::collections::BTreeMap;
 
@@ -16,13 +18,13 @@ use super::block::BlockBuilder;
 use super::frame::{FrameHead, FrameKind};
 use super::state::ShardState;
 
-/// What the frames written so far say of each shard.
+/// The state of each shard according to the frames written so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
     shards: BTreeMap<ShardId, ShardMarks>,
 }
 
-/// What they say of one.
+/// The state of one shard according to the frames written so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ShardMarks {
     pub vote: Option<Vote>,
@@ -39,7 +41,7 @@ impl Checkpoint {
         Checkpoint { shards: shards.collect() }
     }
 
-    /// Takes in a work that has been written.
+    /// Records an operation that has been written.
     pub fn note(&mut self, work: &Work) {
         let marks = self.shards.entry(work.shard).or_default();
         match &work.what {
@@ -51,7 +53,7 @@ impl Checkpoint {
         }
     }
 
-    /// Takes in a committed id that has been written.
+    /// Records a committed id that has been written.
     pub fn note_committed(&mut self, shard: ShardId, committed: Option<LogId>) {
         self.shards.entry(shard).or_default().committed = committed;
     }
@@ -77,7 +79,7 @@ impl Checkpoint {
 }
 
 impl ShardMarks {
-    /// What a shard that was just recovered has.
+    /// The marks of a shard that has just been recovered.
     pub fn of(shard: &ShardState) -> ShardMarks {
         let ShardState { vote, committed, purged, last, index, .. } = shard;
         let held = index.range();
@@ -85,13 +87,13 @@ impl ShardMarks {
         ShardMarks { vote: vote.clone(), committed: *committed, purged: *purged, first, last: *last }
     }
 
-    /// Entries follow.
+    /// Records appended entries.
     pub fn append(&mut self, first: LogIndex, last: LogId) {
         self.first = self.first.or(Some(first));
         self.last = Some(last);
     }
 
-    /// The entries after `last` are forgotten.
+    /// Removes the entries after `last`.
     pub fn truncate_after(&mut self, last: Option<LogId>) {
         let held = self.last.map(|held| held.index);
         if held > last.map(|last| last.index) {
@@ -100,7 +102,7 @@ impl ShardMarks {
         }
     }
 
-    /// The entries up to `upto` are forgotten.
+    /// Removes the entries up to `upto`.
     pub fn purge_upto(&mut self, upto: LogId) {
         if self.purged.is_none_or(|purged| purged.index < upto.index) {
             self.purged = Some(upto);

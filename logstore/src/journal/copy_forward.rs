@@ -1,13 +1,16 @@
-//! Copy-forward: live frames of the oldest file are written again, so that no shard holds the journal hostage.
+//! Copy-forward: rewrites the live frames of the oldest file, so that no shard can prevent files from being recycled.
 //!
-//! What always holds: copied is only what is live when its copy is put into a block, behind everything that could have ended its
-//! life; a copy counts from the sync of its block on, and until then its original stays. So a copy never overrides a later
-//! frame or truncation, and a file is retired only when nothing in it is needed. An entry that cannot be read any more holds no
-//! file back but its own, which is set aside as it is; its shard is told.
+//! Invariants:
 //!
-//! Copies ride in the blocks of others and never are more than half of what they ride with (or a small block), so that
-//! they delay nobody by more than that; an idle journal copies a block at a time. What is copied is read ahead,
-//! verified, on the executor.
+//! - An entry is copied only if it is live when the copy is added to a block, after every operation that could have
+//!   removed it. A copy therefore never overrides a later frame or truncation.
+//! - A copy takes effect when its block is synced; until then the original is kept. A file is therefore retired only
+//!   when nothing in it is needed.
+//! - An unreadable entry pins only its own file, which is set aside unchanged. Its shard is notified.
+//!
+//! Copies are piggybacked on regular blocks and are limited to half the size of the regular data (or one small block),
+//! which bounds the latency they add. An idle journal copies one block at a time. The entries to copy are read ahead
+//! and verified on the executor.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,41 +28,41 @@ use super::reserve;
 use super::state::{ShardState, Shared, State};
 use super::{Entry, JournalOptions};
 
-/// Copies are at most this part of the block they ride with.
+/// Copies are limited to the size of the block that carries them divided by this.
 const BLOCK_PART: usize = 2;
-/// With little to ride with, so much is copied all the same: to write and sync it costs little more than a small block.
+/// The minimum copy budget per block. Writing and syncing this much costs little more than a small block.
 const BLOCK_BYTES_MIN: usize = 32 << 10;
-/// Files are worth copying once they hold so many times what is live. To copy all that is live takes `BLOCK_PART` times
-/// its bytes of other frames: both together are then not more than what the copied files give back, and the journal
-/// does not grow. With less garbage than this, copying would only turn the wheel faster.
+/// Copying is worthwhile once the files are this many times the size of the live data. Copying all live data requires
+/// `BLOCK_PART` times as many bytes of other frames. At this ratio the two together do not exceed the space freed, so
+/// the journal does not grow. With less garbage, copying would only cycle through files faster.
 const FILES_TO_LIVE: u64 = 1 + BLOCK_PART as u64;
-/// Read ahead, or one entry if that is larger.
+/// The read-ahead limit. A single entry may exceed it.
 const READ_BYTES_MAX: usize = 1 << 20;
-/// Looked at under one lock.
+/// The maximum number of entries scanned per lock acquisition.
 const SCAN_ENTRIES_MAX: usize = 1 << 15;
 
-/// What is read and waits to be written again.
+/// Entries that have been read and are waiting to be rewritten.
 #[derive(Default)]
 pub(crate) struct CopyForward {
     read: VecDeque<Copy>,
     read_bytes: usize,
-    /// Whether a job is at work.
+    /// Whether a read job is running.
     reading: bool,
     walk: Walk,
-    /// What may be copied now.
+    /// The current copy budget in bytes.
     credit_bytes: usize,
     /// Bytes copied since start.
     pub copied_bytes: u64,
 }
 
-/// One entry, and where it was read.
+/// An entry and the position it was read from.
 pub(crate) struct Copy {
     pub shard: ShardId,
     pub entry: Entry,
     pub from: Position,
 }
 
-/// A way through all entries, shard by shard, in search of those in one file.
+/// A cursor over all entries, shard by shard, that finds those stored in one file.
 #[derive(Default)]
 struct Walk {
     file: u32,
@@ -80,10 +83,11 @@ impl Copy {
 }
 
 impl CopyForward {
-    /// Gives to `out` what goes along with a block: its share, as far as there is room.
+    /// Moves the copies for one block into `out`, limited by the block's `share` and the available `room`.
     pub fn take(&mut self, shards: &HashMap<ShardId, ShardState>, share: usize, mut room: usize, out: &mut Vec<Copy>) {
         let Some(first) = self.read.front() else { return };
-        // Saved up is only what the next copy needs: no block carries what others did not use.
+        // Credit accumulates only up to the size of the next copy, so no block inherits the unused share of earlier
+        // ones.
         self.credit_bytes = (self.credit_bytes + share).min(share.max(first.frame_bytes()));
         while let Some(next) = self.read.front() {
             let (bytes, live) = (next.frame_bytes(), next.is_live(shards));
@@ -100,7 +104,7 @@ impl CopyForward {
         }
     }
 
-    /// Bytes of the copy that is the next to be written.
+    /// Size in bytes of the next copy to be written.
     pub fn next_bytes(&self) -> Option<usize> {
         self.read.front().map(Copy::frame_bytes)
     }
@@ -112,19 +116,19 @@ impl CopyForward {
     }
 }
 
-/// What may be copied along with a block of so many bytes.
+/// The copy budget for a block of `block_bytes`.
 pub(crate) fn share(block_bytes: usize, options: &JournalOptions) -> usize {
     (block_bytes / BLOCK_PART).max(BLOCK_BYTES_MIN.min(options.block_bytes_max / 4))
 }
 
-/// What an idle journal copies at once: whoever comes meanwhile waits for this block.
+/// The amount an idle journal copies at once. A write that arrives meanwhile has to wait for this block.
 pub(crate) fn idle_share(options: &JournalOptions) -> usize {
     options.block_bytes_max / 2
 }
 
 impl State {
-    /// The file whose live frames are to be copied: the oldest, if there are more than may be held back, an entry pins it,
-    /// and it is worth it.
+    /// The file whose live frames should be copied. This is the oldest file, provided that there are more than
+    /// `held_files_max` files, an entry pins it, and copying is worthwhile.
     pub fn file_to_copy(&self, options: &JournalOptions) -> Option<u32> {
         let files = self.files.used.len();
         if files <= options.held_files_max.max(1) {
@@ -141,7 +145,8 @@ impl State {
         self.shards.values().map(|shard| shard.index.frame_bytes()).sum()
     }
 
-    /// The next entries in the file, of one shard; there may be none among those looked at. `None` at the end of the walk.
+    /// The next entries of one shard that are in the file; the scanned range may contain none. Returns `None` at the
+    /// end of the walk.
     fn next_places(&mut self, file: u32) -> Option<Plan> {
         let State { shards, files, copies: CopyForward { walk, .. }, .. } = self;
         if walk.file != file {
@@ -175,8 +180,8 @@ impl State {
     }
 }
 
-/// Starts a job that reads what is to be copied, unless there is nothing, or enough is read. To be called by the writer
-/// between two blocks: nothing is on its way.
+/// Starts a job that reads the entries to copy, unless there are none or enough have been read. The writer must call
+/// this between two blocks, when no write is in flight.
 pub(crate) fn read_ahead(shared: &Arc<Shared>) {
     let late = {
         let mut state = shared.state.lock();
@@ -191,7 +196,7 @@ pub(crate) fn read_ahead(shared: &Arc<Shared>) {
     };
     let job = Job { shared: shared.clone() };
     if late {
-        // The executor has no time, or drops its jobs.
+        // The executor is overloaded or is dropping its jobs.
         job.run();
     } else {
         shared.options.executor.run(Box::new(move || job.run()));
@@ -205,15 +210,16 @@ struct Plan {
     places: Vec<Place>,
 }
 
-/// What came of a plan.
+/// The result of reading a plan.
 struct Read {
     copies: Vec<Copy>,
-    /// Entries that cannot be read, where they should be, and why.
+    /// Unreadable entries, each with its expected position and the error.
     lost: Vec<(LogIndex, Position, Error)>,
 }
 
 impl Plan {
-    /// Reads the entries together; one by one, if that fails. What is in memory of those that cannot be read is as good.
+    /// Reads the entries together, or one by one if that fails. An unreadable entry is taken from the tail cache if it
+    /// is there.
     fn read(&self, shared: &Shared) -> Read {
         if let Ok(copies) = self.read_of(&self.places) {
             return Read { copies, lost: Vec::new() };
@@ -245,7 +251,7 @@ impl Plan {
     }
 }
 
-/// Ends, on whichever path, with `reading` false.
+/// A read job. It clears `reading` however it ends.
 struct Job {
     shared: Arc<Shared>,
 }
@@ -270,7 +276,7 @@ impl Job {
         }
     }
 
-    /// What is lost holds back nobody: the files in which nothing else is live may go.
+    /// Lost entries pin no file, so files with no other live entries can be retired.
     fn retire(&self) {
         {
             let state = &mut *self.shared.state.lock();

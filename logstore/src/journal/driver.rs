@@ -1,7 +1,7 @@
-//! Who steps the writer: a thread of its own, or the caller, who then says how long things take.
+//! Drivers for the journal writer: a dedicated thread, or the caller, who then controls timing.
 //!
-//! What always holds: both do the same steps in the same order; they differ in how they wait and in nothing else. The thread ends
-//! once the last handle is gone, and not before everything accepted has been written.
+//! Invariants: both drivers perform the same steps in the same order and differ only in how they wait. The thread exits
+//! once the last handle is dropped, but not before everything accepted has been written.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -16,35 +16,35 @@ use crate::{Error, Result};
 use super::state::Shared;
 use super::writer::{Writer, WriterNext};
 
-/// Ends the writer when the last handle goes.
+/// Stops the writer when the last handle is dropped.
 pub(super) struct WriterEnd {
     shared: Arc<Shared>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl WriterEnd {
-    /// Of a writer on a thread that starts now.
+    /// Starts the writer on a new thread.
     pub fn of_thread(writer: Writer, shared: Arc<Shared>) -> Result<WriterEnd> {
         let thread = std::thread::Builder::new().name("journal".to_owned());
         let thread = thread.spawn(move || run(writer)).context("start", "the journal's writer thread")?;
         Ok(WriterEnd { shared, thread: Mutex::new(Some(thread)) })
     }
 
-    /// Of a writer that somebody else steps, or of none.
+    /// For a writer that the caller steps, or a journal without a writer.
     pub fn without_thread(shared: Arc<Shared>) -> WriterEnd {
         WriterEnd { shared, thread: Mutex::new(None) }
     }
 
-    /// Has the writer finish; waits for its thread if it has one.
+    /// Tells the writer to finish, and joins its thread if it has one.
     pub fn close(&self) {
         self.shared.state.lock().closing = true;
         self.shared.work.ring();
         let Some(thread) = self.thread.lock().take() else { return };
         if thread.thread().id() == std::thread::current().id() {
-            // The last handle went with a completion: the writer ends by itself when that returns.
+            // A completion dropped the last handle. The writer exits by itself when the completion returns.
             return;
         }
-        // A panic of the writer has been told through `on_fatal`.
+        // A writer panic has already been reported through `on_fatal`.
         let _ = thread.join();
         let mut state = self.shared.state.lock();
         while state.files.preparing {
@@ -59,7 +59,7 @@ impl Drop for WriterEnd {
     }
 }
 
-/// What the writer's thread does, until the journal is closed or fails.
+/// The body of the writer thread. Runs until the journal is closed or fails.
 fn run(mut writer: Writer) {
     let ended = catch_unwind(AssertUnwindSafe(|| run_until_closed(&mut writer)));
     let error = match ended {
@@ -75,10 +75,10 @@ fn run_until_closed(writer: &mut Writer) -> Result<()> {
     Ok(())
 }
 
-/// The writer of a journal that has no thread: what it does, it does when it is stepped.
+/// The writer of a journal without a thread. It makes progress only when stepped.
 ///
-/// Dropped before it has ended it is what a process is that died: what was queued is not written, nobody who waits is told
-/// anything, and what the last step wrote is not synced.
+/// Dropping it before it has ended simulates a process crash: queued operations are not written, waiters are not
+/// notified, and the data written by the last step is not synced.
 pub struct SteppedWriter {
     writer: Writer,
     ended: bool,
@@ -89,11 +89,12 @@ impl SteppedWriter {
         SteppedWriter { writer, ended: false }
     }
 
-    /// The next step: takes and writes a block of what is queued, or syncs what the step before wrote and tells who waits for it,
-    /// or does what is for idle moments, if `is_idle`: the time that [`WriterNext::Wait`] named has passed. Says what is to
-    /// happen before the step after it.
+    /// Performs one step and returns what should happen before the next. A step writes a block of queued operations, or
+    /// syncs the block written by the previous step and notifies its waiters, or does idle work. Set `is_idle` when the
+    /// time given by [`WriterNext::Wait`] has passed.
     ///
-    /// After a failed write or sync everybody has been told so, `on_fatal` was called, and the writer has ended.
+    /// After a failed write or sync, all waiters have been notified, `on_fatal` has been called, and the writer has
+    /// ended.
     pub fn step(&mut self, is_idle: bool) -> WriterNext {
         if self.ended {
             return WriterNext::Ended;
@@ -106,8 +107,8 @@ impl SteppedWriter {
         next
     }
 
-    /// Steps until nothing is to be done now, as if no step took any time; how long to wait for an idle moment, if one is wanted,
-    /// or `None` once it has ended too.
+    /// Steps until there is nothing to do, as if steps took no time. Returns the delay until the next idle step, or
+    /// `None` if none is needed or the writer has ended.
     pub fn settle(&mut self) -> Option<Duration> {
         loop {
             match self.step(false) {

@@ -1,4 +1,4 @@
-//! Where long work is done: logstore spawns nothing beyond the journal's writer thread.
+//! The executor for long-running jobs. The only thread that logstore itself spawns is the journal's writer.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,12 +11,12 @@ pub(crate) type Job = Box<dyn FnOnce() + Send>;
 pub struct Executor(Arc<dyn Fn(Job) + Send + Sync>);
 
 impl Executor {
-    /// Jobs go to `spawn`, which may run them whenever and wherever it likes, or drop them.
+    /// Passes jobs to `spawn`, which may run them at any time on any thread, or drop them.
     pub fn new(spawn: impl Fn(Box<dyn FnOnce() + Send>) + Send + Sync + 'static) -> Executor {
         Executor(Arc::new(spawn))
     }
 
-    /// Jobs run on the thread that wants them done, before it goes on: for tests and small files.
+    /// Runs jobs synchronously on the calling thread. For tests and small files.
     pub fn inline() -> Executor {
         Executor::new(|job| job())
     }

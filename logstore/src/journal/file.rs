@@ -1,7 +1,7 @@
-//! Journal files: their names and their headers.
+//! Names and headers of journal files.
 //!
-//! What always holds: a file has its final name only once its header is synced; until then it ends in
-//! `.preparing` and nothing in it counts. A number is never used twice, a recycled file gets a new one.
+//! Invariants: a file gets its final name only after its header is synced; until then its name ends in `.preparing` and
+//! its contents are ignored. File numbers are never reused: a recycled file gets a new one.
 //!
 //! ```text
 //!  0            8         12         16     24       28        32           40    44        52    56      4096
@@ -11,17 +11,20 @@
 //!  +------------+---------+----------+------+--------+---------+------------+-----+---------+-----+-------+----
 //! ```
 //!
-//! `remains` is the lowest number of the file's former lives whose bytes may still lie in it; 0: it was zeros when it was made.
-//! `journal` is the same in all files of a journal, and no other's.
-//! The first `crc` covers bytes 0 to 40 (these 44 bytes keep their layout in every version), the second bytes 44 to 52. `checksum` 1 is CRC-32/ISO-HDLC
-//! (IEEE 802.3, polynomial 0x04C11DB7, reflected), used for headers, blocks and frames.
+//! `remains` is the lowest number among the file's previous incarnations whose data may still be in it, or 0 if the
+//! file was zeroed when it was prepared. `journal` identifies the journal: it is the same in all of its files and
+//! differs between journals.
+//!
+//! The first `crc` covers bytes 0 to 40 (these 44 bytes have the same layout in every version); the second covers bytes
+//! 44 to 52. `checksum` 1 is CRC-32/ISO-HDLC (IEEE 802.3, polynomial 0x04C11DB7, reflected), used for headers, blocks
+//! and frames.
 
 use crate::{Error, Result};
 
 use super::frame::{u32_at, u64_at};
 use super::position::ALIGN;
 
-/// The folder of the journal in the data directory.
+/// The journal's subdirectory of the data directory.
 pub(crate) const DIRECTORY: &str = "journal";
 /// Bytes before the first block.
 pub(crate) const FILE_HEAD: u64 = ALIGN;
@@ -33,17 +36,17 @@ const JOURNAL_AT: usize = 44;
 const JOURNAL_CRC_AT: usize = 52;
 const HEAD_BYTES: usize = 56;
 
-/// What a file says of itself.
+/// The header of a journal file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FileHead {
-    /// Of this life of the file.
+    /// The salt of this incarnation of the file.
     pub salt: u64,
     pub number: u32,
-    /// The oldest of the file's former lives whose bytes may still be in it; 0: none.
+    /// The oldest previous incarnation whose data may still be in the file; 0 if none.
     pub remains: u32,
-    /// The size it was made with.
+    /// The size the file was created with.
     pub file_bytes: u64,
-    /// The journal it belongs to; 0: made before files said so.
+    /// The id of the journal it belongs to; 0 if the file predates this field.
     pub journal: u64,
 }
 
@@ -65,7 +68,7 @@ impl FileHead {
         bytes
     }
 
-    /// Reads the header of the file at `path`. `Ok(None)`: it does not verify.
+    /// Decodes the header of the file at `path`. Returns `Ok(None)` if its checksum does not match.
     pub fn decode(bytes: &[u8], path: &str) -> Result<Option<FileHead>> {
         if bytes.len() < HEAD_BYTES || crc32fast::hash(&bytes[..CRC_AT]) != u32_at(bytes, CRC_AT) {
             return Ok(None);
@@ -87,13 +90,13 @@ impl FileHead {
         Ok(Some(FileHead { salt, number, remains: u32_at(bytes, 28), file_bytes, journal }))
     }
 
-    /// The oldest life of the file whose bytes may be in it once it has been used.
+    /// The oldest incarnation whose data may be in the file once it has been used.
     pub fn oldest_life(&self) -> u32 {
         if self.remains == 0 { self.number } else { self.remains }
     }
 }
 
-/// `None`: it does not verify. Files that were made before there was one have zeros there.
+/// Returns `None` if the checksum does not match. Files that predate the journal id have zeros here.
 fn decode_journal(bytes: &[u8]) -> Option<u64> {
     let (id, crc) = (u64_at(bytes, 0), u32_at(bytes, 8));
     (crc32fast::hash(&bytes[..8]) == crc || (id, crc) == (0, 0)).then_some(id)
@@ -104,17 +107,17 @@ pub(crate) fn path(number: u32) -> String {
     format!("{DIRECTORY}/{number:010}.journal")
 }
 
-/// The path of a file that is being made.
+/// The path of a file that is being prepared.
 pub(crate) fn preparing_path(number: u32) -> String {
     format!("{DIRECTORY}/{number:010}.preparing")
 }
 
-/// The path of a file that was set aside: entries in it do not verify, and all else that was live was copied.
+/// The path of a file that was set aside because it has corrupt entries. Its other live entries have been copied.
 pub(crate) fn aside_path(number: u32) -> String {
     format!("{DIRECTORY}/{number:010}.rotten")
 }
 
-/// What a name in the journal's folder stands for.
+/// The meaning of a file name in the journal directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Name {
     File(u32),
@@ -132,12 +135,12 @@ pub(crate) fn parse_name(name: &str) -> Name {
     }
 }
 
-/// What tells a new journal from all others.
+/// The unique id of a new journal.
 pub(crate) fn journal_id(seed: u64) -> u64 {
     salt(seed, 0).max(1)
 }
 
-/// The salt of a file's life: different for each number, unpredictable if the seed is (SplitMix64).
+/// The salt of a file incarnation (SplitMix64). It differs for each number, and is unpredictable if the seed is.
 pub(crate) fn salt(seed: u64, number: u32) -> u64 {
     let mut z = seed.wrapping_add(u64::from(number).wrapping_mul(0x9E37_79B9_7F4A_7C15));
     z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);

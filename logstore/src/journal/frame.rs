@@ -1,7 +1,7 @@
-//! Frames: what blocks are made of, one for each entry, vote, mark, truncation and purge.
+//! Frames, the records inside a block. There is one for each entry, vote, mark, truncation and purge.
 //!
-//! What always holds: the CRC of a frame covers everything in it but itself, depends on nothing outside of it, and so
-//! follows an entry wherever its bytes go.
+//! Invariant: a frame's CRC covers the whole frame except the CRC itself and depends on nothing outside the frame, so
+//! it stays valid wherever the entry's bytes are copied.
 //!
 //! ```text
 //!  0      4      8    9     10      12      16        24       32        40
@@ -12,7 +12,7 @@
 //!         |<----------------------------- crc32 covers ------------------------->|
 //! ```
 //!
-//! Flag 1: a copy of an entry, which was live when the copy was written; all other flags are 0.
+//! Flag 1 marks a copy of an entry that was live when the copy was written. All other flags are 0.
 
 use std::ops::DerefMut;
 
@@ -22,30 +22,30 @@ use crate::id::{LogId, LogIndex, NodeId, ShardId, Term};
 
 use super::EntryKind;
 
-/// Bytes before a frame's payload.
+/// Size of the frame header in bytes.
 pub(crate) const FRAME_HEAD: usize = 40;
 /// Frames begin at multiples of this.
 const FRAME_ALIGN: usize = 8;
 const FLAG_COPY: u32 = 1;
 
-/// What a frame is about.
+/// The type of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FrameKind {
-    /// An entry; tag: its [`EntryKind`].
+    /// An entry. The tag is its [`EntryKind`].
     Entry,
     /// A vote; the payload is the vote.
     Vote,
-    /// The last committed entry; tag 0: none.
+    /// The last committed entry. Tag 0 means none.
     Committed,
-    /// Entries after this one are forgotten; tag 0: all are.
+    /// Removes the entries after this one. Tag 0 removes all entries.
     Truncate,
-    /// Entries up to and including this one are forgotten.
+    /// Removes the entries up to and including this one.
     Purge,
     /// In a checkpoint: the first entry of a log that was never purged.
     First,
 }
 
-/// Everything in a frame but its payload.
+/// The frame header: everything except the payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FrameHead {
     pub kind: FrameKind,
@@ -58,16 +58,16 @@ pub(crate) struct FrameHead {
     pub copy: bool,
 }
 
-/// Why bytes are not a frame.
+/// The reason a frame could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BadFrame {
-    /// It ends before it should.
+    /// The frame is truncated.
     Short,
     /// Its CRC does not match.
     Crc,
-    /// It is of a kind that does not exist.
+    /// The frame kind is unknown.
     Kind,
-    /// It has flags that do not exist.
+    /// The frame has unknown flags.
     Flags,
 }
 
@@ -76,7 +76,7 @@ impl FrameHead {
         FrameHead { kind: FrameKind::Entry, tag: entry_tag(kind), shard, id, len: len as u32, copy: false }
     }
 
-    /// The copy of an entry.
+    /// The header for a copy of an entry.
     pub fn copy(shard: ShardId, id: LogId, kind: EntryKind, len: usize) -> FrameHead {
         FrameHead { copy: true, ..FrameHead::entry(shard, id, kind, len) }
     }
@@ -95,7 +95,7 @@ impl FrameHead {
         (self.tag != 0).then_some(self.id)
     }
 
-    /// What an entry frame holds.
+    /// The kind of entry in an entry frame.
     pub fn entry_kind(&self) -> Option<EntryKind> {
         match self.tag {
             0 => Some(EntryKind::Blank),
@@ -105,7 +105,7 @@ impl FrameHead {
         }
     }
 
-    /// Reads a head; the CRC is not looked at.
+    /// Decodes a header without checking the CRC.
     pub fn decode(bytes: &[u8]) -> Result<FrameHead, BadFrame> {
         let head: &[u8; FRAME_HEAD] = bytes.first_chunk().ok_or(BadFrame::Short)?;
         let frame = FrameHead {
@@ -130,7 +130,7 @@ impl FrameHead {
         Ok(frame)
     }
 
-    /// Reads a frame whose CRC must match; gives head and payload.
+    /// Decodes a frame and checks its CRC. Returns the header and the payload.
     pub fn decode_verified(bytes: &[u8]) -> Result<(FrameHead, &[u8]), BadFrame> {
         let head: &[u8; FRAME_HEAD] = bytes.first_chunk().ok_or(BadFrame::Short)?;
         let end = FRAME_HEAD + u32_at(head, 4) as usize;
@@ -142,7 +142,7 @@ impl FrameHead {
     }
 }
 
-/// Adds a frame, aligned, to `out`: a block, or a message to another node.
+/// Appends an aligned frame to `out`, which is a block or a message to another node.
 pub(crate) fn encode<B: BufMut + DerefMut<Target = [u8]>>(out: &mut B, head: &FrameHead, payload: &[u8]) {
     debug_assert_eq!(head.len as usize, payload.len());
     let start = out.len();
@@ -162,12 +162,12 @@ pub(crate) fn encode<B: BufMut + DerefMut<Target = [u8]>>(out: &mut B, head: &Fr
     out.put_bytes(0, frame_len(payload.len()) - FRAME_HEAD - payload.len());
 }
 
-/// Bytes a frame with such a payload takes, alignment included.
+/// The size of a frame with `payload` bytes of payload, including alignment.
 pub(crate) fn frame_len(payload: usize) -> usize {
     (FRAME_HEAD + payload).next_multiple_of(FRAME_ALIGN)
 }
 
-/// How many bytes each of these frames takes; they are our own and whole.
+/// The size of each frame in `frames`, which must be complete frames encoded by this process.
 pub(crate) fn lens(mut frames: &[u8]) -> impl Iterator<Item = usize> {
     std::iter::from_fn(move || {
         let len = frame_len(u32_at(frames.get(..FRAME_HEAD)?, 4) as usize);
@@ -176,7 +176,7 @@ pub(crate) fn lens(mut frames: &[u8]) -> impl Iterator<Item = usize> {
     })
 }
 
-/// The frames of a block's body: each with the offset where it begins. Stops after an error.
+/// Iterates over the frames of a block body, with the offset of each. Stops after an error.
 pub(crate) struct Frames<'a> {
     body: &'a [u8],
     offset: usize,
@@ -231,7 +231,7 @@ fn kind_byte(kind: FrameKind) -> u8 {
     }
 }
 
-/// 0 is no kind: zeros are never a frame.
+/// 0 is not a valid kind, so zeros never decode as a frame.
 fn kind_of(byte: u8) -> Option<FrameKind> {
     match byte {
         1 => Some(FrameKind::Entry),

@@ -1,11 +1,11 @@
-//! What the journal's files hold: how much, for whom they are held back, and when something purged has left them.
+//! Journal space usage: how much the files hold, which shards pin them, and when purged data is physically gone.
 //!
-//! What always holds: a file that is used again has a new, higher number, so that numbers say what came first.
+//! Invariant: a recycled file gets a new, higher number, so file numbers give the order of writing.
 
 use super::{Journal, reserve};
 use crate::id::{LogIndex, ShardId};
 
-/// How much a journal holds.
+/// The space usage of a journal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct JournalUsage {
     /// Files with blocks, the one that is being written included.
@@ -21,7 +21,7 @@ pub struct JournalUsage {
 }
 
 impl Journal {
-    /// Whether a shard is why there are more files than may be held back.
+    /// Whether the journal has more than `held_files_max` files and this shard pins the oldest.
     pub fn is_held_back_by(&self, shard: ShardId) -> bool {
         let state = self.shared.state.lock();
         let Some(oldest) = state.files.used.keys().next() else { return false };
@@ -29,8 +29,8 @@ impl Journal {
         state.files.used.len() > self.shared.options.held_files_max && is_pinned()
     }
 
-    /// The last of a shard's entries that lies in a file which no longer has a place: one file less than may be held back is for whoever
-    /// keeps entries for no need of his own, so that they are never why any are copied.
+    /// The shard's last entry that lies outside the newest `held_files_max - 1` files. Entries that a shard keeps
+    /// without needing them itself must stay within those files, so that they never trigger copy-forward.
     pub fn without_place(&self, shard: ShardId) -> Option<LogIndex> {
         let state = self.shared.state.lock();
         let kept_files = self.shared.options.held_files_max.saturating_sub(1).max(1);
@@ -51,8 +51,9 @@ impl Journal {
         shards
     }
 
-    /// From now on nothing of a file's former life may be left when it is used again; ready files that hold such bytes are
-    /// zeroed too. Costs what making new files costs, so it is for as long as something is being erased.
+    /// Turns zeroing of recycled files on or off. While it is on, no data from a file's previous use remains when the
+    /// file is reused, and ready files that hold such data are zeroed too. This costs as much as creating new files, so
+    /// enable it only while an erasure is in progress.
     pub fn zero_recycled(&self, zero: bool) {
         self.shared.state.lock().files.zeroes = zero;
         reserve::top_up(&self.shared);
@@ -63,24 +64,26 @@ impl Journal {
         self.shared.state.lock().files.zeroes
     }
 
-    /// The number of the file that is being written: what is purged now lies in it or in files with lower numbers.
+    /// The number of the file being written. Anything purged now is in this file or in one with a lower number.
     pub fn newest_file(&self) -> u32 {
         self.shared.state.lock().files.used.last_key_value().map_or(0, |(number, _)| *number)
     }
 
-    /// The lowest number of a file of which any byte is left, also in files that have been recycled since. Something purged has left
-    /// the journal without a trace once this is above what [`Journal::newest_file`] was then.
+    /// The lowest file number of which any byte remains, including in files that have since been recycled. Purged data
+    /// is physically gone from the journal once this exceeds the value [`Journal::newest_file`] had at the time of the
+    /// purge.
     pub fn oldest_trace(&self) -> u32 {
         self.shared.state.lock().files.oldest_life()
     }
 
-    /// Has the writer begin another file as soon as one is ready, so that what is purged can leave the one it writes.
+    /// Makes the writer switch to a new file as soon as one is ready, so that purged data in the current file can be
+    /// erased.
     pub fn begin_next_file(&self) {
         self.shared.state.lock().next_file = true;
         self.shared.work.ring();
     }
 
-    /// How much the journal holds.
+    /// The journal's space usage.
     pub fn usage(&self) -> JournalUsage {
         let state = self.shared.state.lock();
         JournalUsage {

@@ -1,7 +1,8 @@
-//! The entries of one shard that lay before the oldest file of a journal.
+//! Tracks, during recovery, the entries of one shard that were written before the journal's oldest file.
 //!
-//! What always holds: when all files have been replayed each of them has turned up as a copy, or has been purged or
-//! truncated; one that has not is lost. Memory is taken for what is found, never for what is only said to exist.
+//! Invariants: after all files are replayed, each of these entries has either appeared as a copy or been purged or
+//! truncated; any other is lost. Memory is allocated only for entries that are found, never for entries that are merely
+//! claimed to exist.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -10,7 +11,7 @@ use crate::id::LogIndex;
 
 use super::index::{EntryIndex, Location};
 
-/// What is known of them so far.
+/// The range of such entries and the copies found so far.
 #[derive(Debug, Default)]
 pub(crate) struct Hole {
     range: Range<u64>,
@@ -18,35 +19,35 @@ pub(crate) struct Hole {
 }
 
 impl Hole {
-    /// A hole of these entries.
+    /// A hole covering `range`.
     pub fn new(range: Range<u64>) -> Hole {
         Hole { range, found: BTreeMap::new() }
     }
 
-    /// Whether the entry lay before the oldest file and is live.
+    /// Whether the entry was written before the oldest file and is live.
     pub fn contains(&self, index: LogIndex) -> bool {
         self.range.contains(&index.0)
     }
 
-    /// States where a copy is, of the entry or of an earlier copy.
+    /// Records the location of a copy, replacing any earlier copy of the entry.
     pub fn fill(&mut self, index: LogIndex, location: Location) {
         self.found.insert(index.0, location);
     }
 
-    /// Forgets entries from `index` on.
+    /// Removes entries from `index` on.
     pub fn truncate_from(&mut self, index: LogIndex) {
         self.range.end = self.range.end.min(index.0);
         self.found.split_off(&index.0);
     }
 
-    /// Forgets entries up to and including `index`.
+    /// Removes entries up to and including `index`.
     pub fn purge_upto(&mut self, index: LogIndex) {
         let first = index.0.saturating_add(1);
         self.range.start = self.range.start.max(first);
         self.found = self.found.split_off(&first);
     }
 
-    /// The first entries in a row that no copy has been found of.
+    /// The first run of consecutive entries for which no copy was found.
     pub fn missing(&self) -> Option<RangeInclusive<u64>> {
         let mut next = self.range.start;
         for found in self.found.keys() {
@@ -58,7 +59,7 @@ impl Hole {
         (next < self.range.end).then(|| next..=self.range.end - 1)
     }
 
-    /// The places of the copies, and those of the entries after them.
+    /// Builds an index of the copies, followed by the entries in `after`.
     pub fn into_index(self, after: EntryIndex) -> EntryIndex {
         if self.found.is_empty() {
             return after;

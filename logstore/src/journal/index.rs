@@ -1,8 +1,8 @@
-//! Where the entries of one shard are: log index → place in the journal.
+//! The entry index of one shard, which maps a log index to a location in the journal.
 //!
-//! What always holds: the places of a shard are contiguous in log index. Those that are known rise in position (a shard's
-//! entries are written in order) but for entries that were copied forward. What each file holds is counted, so that
-//! a file nobody needs is known without a look at each entry.
+//! Invariants: a shard's locations are contiguous in log index. Known positions increase, because a shard's entries are
+//! written in order, except for entries that were copied forward. Entries are counted per file, so an unneeded file can
+//! be identified without scanning the entries.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -12,10 +12,10 @@ use crate::id::{LogIndex, Term};
 use super::frame::frame_len;
 use super::position::Position;
 
-/// The place of one entry's frame.
+/// The location of one entry's frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Location {
-    /// The entry's term: tells an entry from one that a truncation put in its place.
+    /// The entry's term. Distinguishes it from an entry that replaced it after a truncation.
     pub term: Term,
     file: u32,
     offset: u32,
@@ -25,15 +25,15 @@ pub(crate) struct Location {
     pub round: u32,
 }
 
-/// The file of entries that cannot be read where they were: later than any that there can be.
+/// The placeholder file number for unreadable entries. It is higher than any real file number.
 const LOST_FILE: u32 = u32::MAX;
-/// Room for so many entries is never given back.
+/// The index never shrinks below this capacity.
 const SPARE_ENTRIES: usize = 1024;
 
 const _: () = assert!(size_of::<Location>() == 24, "a million entries cost 24 MB");
 
 impl Location {
-    /// An entry that is queued, not yet synced: it has no place, and stays in memory.
+    /// An entry that is queued but not yet synced. It has no position yet and stays in memory.
     pub fn pending(term: Term, len: u32, round: u32) -> Location {
         Location { term, file: 0, offset: 0, len, round }
     }
@@ -43,7 +43,7 @@ impl Location {
         Location { term, file: position.file, offset: position.offset, len, round: 0 }
     }
 
-    /// Where it is, once it is synced.
+    /// Its position, once it is synced.
     pub fn position(&self) -> Option<Position> {
         (self.file != 0).then_some(Position { file: self.file, offset: self.offset })
     }
@@ -58,14 +58,14 @@ impl Location {
     }
 }
 
-/// The places of one shard's entries.
+/// The locations of one shard's entries.
 #[derive(Debug, Default)]
 pub(crate) struct EntryIndex {
     first: u64,
     locations: VecDeque<Location>,
     /// Bytes of all frames, those that are not synced included.
     frame_bytes: u64,
-    /// How many of the entries are in each file; files without any are not here.
+    /// The number of entries in each file. Files without entries are omitted.
     files: BTreeMap<u32, u32>,
 }
 
@@ -102,8 +102,8 @@ impl EntryIndex {
         self.locations.push_back(location);
     }
 
-    /// States that the frames of the pending entries from `first` on, of so many bytes each, have been synced one behind the
-    /// other from `at` on; those that were forgotten meanwhile have no place any more.
+    /// Records that the pending entries from `first` on were synced contiguously starting at `at`. `frames` gives their
+    /// frame sizes. Entries that were removed in the meantime are skipped.
     pub fn settle(&mut self, first: LogIndex, round: u32, mut at: Position, frames: impl Iterator<Item = usize>) {
         let mut settled = 0;
         for (index, bytes) in (first.0..).zip(frames) {
@@ -119,7 +119,7 @@ impl EntryIndex {
         }
     }
 
-    /// States where the copy of an entry has been synced, unless the entry at `from` was forgotten meanwhile.
+    /// Records the position of a synced copy, unless the entry at `from` was removed in the meantime.
     pub fn relocate(&mut self, index: LogIndex, from: Position, to: Position) {
         let Some(location) = self.place(index).and_then(|place| self.locations.get_mut(place)) else { return };
         if location.position() == Some(from) {
@@ -129,7 +129,7 @@ impl EntryIndex {
         }
     }
 
-    /// States where the copy of a synced entry is.
+    /// Records the location of a copy of a synced entry.
     pub fn replace(&mut self, index: LogIndex, copy: Location) {
         if let Some(from) = self.get(index).and_then(Location::position)
             && let Some(to) = copy.position()
@@ -138,18 +138,18 @@ impl EntryIndex {
         }
     }
 
-    /// The entries from `index` on, and their places.
+    /// The entries from `index` on, with their locations.
     pub fn from(&self, index: LogIndex) -> impl Iterator<Item = (LogIndex, &Location)> {
         let skip = usize::try_from(index.0.saturating_sub(self.first)).unwrap_or(usize::MAX).min(self.locations.len());
         (self.first + skip as u64..).map(LogIndex).zip(self.locations.range(skip..))
     }
 
-    /// All entries and their places.
+    /// All entries with their locations.
     pub fn into_locations(self) -> impl Iterator<Item = (LogIndex, Location)> {
         (self.first..).map(LogIndex).zip(self.locations)
     }
 
-    /// Forgets entries from `index` on.
+    /// Removes entries from `index` on.
     pub fn truncate_from(&mut self, index: LogIndex) {
         let kept = usize::try_from(index.0.saturating_sub(self.first)).unwrap_or(usize::MAX);
         while self.locations.len() > kept {
@@ -158,7 +158,7 @@ impl EntryIndex {
         }
     }
 
-    /// Forgets entries up to and including `index`.
+    /// Removes entries up to and including `index`.
     pub fn purge_upto(&mut self, index: LogIndex) {
         let gone = (index.0.saturating_add(1)).saturating_sub(self.first).min(self.locations.len() as u64);
         for _ in 0..gone {
@@ -171,7 +171,7 @@ impl EntryIndex {
         }
     }
 
-    /// States that an entry cannot be read at its place any more, if it is still there: it holds no file back.
+    /// Marks an entry as unreadable, if it is still at `from`. It then no longer pins a file.
     pub fn lose(&mut self, index: LogIndex, from: Position) -> bool {
         let is_there = self.get(index).is_some_and(|location| location.position() == Some(from));
         if is_there {
@@ -216,7 +216,7 @@ impl EntryIndex {
     }
 }
 
-/// One entry less in the file.
+/// Decrements the file's entry count.
 fn leave(files: &mut BTreeMap<u32, u32>, file: u32) {
     let Some(entries) = files.get_mut(&file) else { return };
     *entries -= 1;

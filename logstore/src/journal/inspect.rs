@@ -1,8 +1,11 @@
-//! Looks at a journal that no node has open: which files there are, what their blocks hold, whether all of it verifies.
+//! Offline inspection of a journal that no node has open: lists its files and blocks and verifies them.
 //!
-//! What always holds: nothing is written, renamed or removed; what is torn and what is rot is decided by recovery's own
-//! code, so that a look says what a start would; one window of a file is in memory at a time, and for a replay the
-//! places of the entries, as in a running node.
+//! Invariants:
+//!
+//! - Nothing is written, renamed or removed.
+//! - The recovery code itself distinguishes a torn write from corruption, so an inspection reaches the same verdict as
+//!   a startup.
+//! - Only one window of a file is in memory at a time. A replay also keeps the entry locations, as a running node does.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +20,7 @@ use super::recovery::{Candidate, SetAside, candidate, check_chain, replay_all, r
 use super::scan::{Found, Scan};
 use super::{EntryKind, ShardLog};
 
-/// A journal that is looked at.
+/// A journal opened for inspection.
 pub struct JournalInspection {
     files: Vec<JournalFile>,
     /// Files with blocks, oldest first.
@@ -26,35 +29,36 @@ pub struct JournalInspection {
     damaged: Vec<Error>,
 }
 
-/// A file in the journal's folder.
+/// A file in the journal directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JournalFile {
     /// Its path, relative to the data directory.
     pub path: String,
-    /// Its number; `None` if its name states none that counts.
+    /// Its number, or `None` if its name has no valid number.
     pub number: Option<u32>,
     /// Its length.
     pub bytes: u64,
-    /// What it is for.
+    /// Its role.
     pub role: JournalFileRole,
-    /// The oldest of its former lives whose bytes may still be in it; 0: none.
+    /// The oldest previous incarnation whose data may still be in the file; 0 if none.
     pub remains: u32,
 }
 
-/// What a file in the journal's folder is for.
+/// The role of a file in the journal directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JournalFileRole {
     /// It has blocks.
     Used,
-    /// It waits to be used.
+    /// It is prepared and not yet in use.
     Ready,
-    /// It was being made; a start removes it.
+    /// It was being prepared. It is removed at startup.
     Preparing,
-    /// Entries in it could not be read any more when all else was copied; kept for who repairs it, until they are purged.
+    /// It has unreadable entries, and its other entries were copied. It is kept for repair until those entries are
+    /// purged.
     SetAside,
     /// Its header does not verify.
     Damaged,
-    /// It is none of the journal's.
+    /// It does not belong to the journal.
     Foreign,
 }
 
@@ -71,38 +75,38 @@ pub struct JournalFrame<'a> {
     pub offset: u64,
     /// "entry", "copy", "vote", "committed", "truncate", "purge" or "first".
     pub kind: &'static str,
-    /// What the payload is, if it is an entry or a copy of one.
+    /// The kind of entry, if the frame is an entry or a copy of one.
     pub entry: Option<EntryKind>,
-    /// Whose.
+    /// The shard it belongs to.
     pub shard: ShardId,
     /// The entry's id or the mark; `None` for a vote, and for a mark that says "none".
     pub id: Option<LogId>,
-    /// Opaque here.
+    /// The payload, which this crate does not interpret.
     pub payload: &'a [u8],
 }
 
-/// What a replay of all files came to.
+/// The result of replaying all files.
 #[derive(Clone, Debug)]
 pub struct JournalReplay {
-    /// What the files add up to.
+    /// The resulting state of each shard.
     pub shards: BTreeMap<ShardId, ShardLog>,
     /// The block at the end whose write was interrupted, if there is one.
     pub torn: Option<TornBlock>,
 }
 
-/// A block at the end whose write was interrupted; nobody was told that it is durable.
+/// A final block whose write was interrupted. It was never acknowledged as durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornBlock {
     /// The file, relative to the data directory.
     pub path: String,
-    /// Where in it the block begins.
+    /// The offset of the block in the file.
     pub offset: u64,
-    /// How long it would have been.
+    /// Its intended length in bytes.
     pub bytes: u32,
 }
 
 impl JournalInspection {
-    /// Looks at the headers of all files. An error only if the folder cannot be read: see [`JournalInspection::damaged`].
+    /// Reads the headers of all files. Fails only if the directory cannot be read; see [`JournalInspection::damaged`].
     pub fn open(disk: &dyn Disk) -> Result<JournalInspection> {
         let mut inspection =
             JournalInspection { files: Vec::new(), used: Vec::new(), aside: Vec::new(), damaged: Vec::new() };
@@ -116,23 +120,24 @@ impl JournalInspection {
         Ok(inspection)
     }
 
-    /// All files of the folder, those with a number first.
+    /// All files in the directory, numbered files first.
     pub fn files(&self) -> &[JournalFile] {
         &self.files
     }
 
-    /// What is wrong with headers.
+    /// The errors found in file headers.
     pub fn damaged(&self) -> &[Error] {
         &self.damaged
     }
 
-    /// The same, to keep.
+    /// Consumes the inspection and returns the errors found in file headers.
     pub fn into_damaged(self) -> Vec<Error> {
         self.damaged
     }
 
-    /// Walks the blocks of one file up to the first that does not verify, and states where that is. Says nothing on
-    /// whether that is an end, a torn block or rot: that is [`JournalInspection::replay`]'s. `None` if the file has no blocks.
+    /// Visits the blocks of one file up to the first that does not verify, and returns its offset, or `None` if the
+    /// file has no blocks. Use [`JournalInspection::replay`] to learn whether that offset is the normal end, a torn
+    /// block or corruption.
     pub fn walk(&self, number: u32, visit: &mut dyn FnMut(JournalBlock<'_>)) -> Result<Option<u64>> {
         let Some(used) = self.used.iter().find(|used| used.ready.head.number == number) else { return Ok(None) };
         let (mut scan, mut offset) = (Scan::new(used.ready.head, &*used.ready.file), FILE_HEAD);
@@ -146,7 +151,8 @@ impl JournalInspection {
         Ok(Some(offset))
     }
 
-    /// Follows all files as a start does, and verifies each frame besides: rot is an error that names file and offset.
+    /// Replays all files as a startup does, and also verifies each frame. Corruption is returned as an error that names
+    /// the file and offset.
     pub fn replay(&self, visit: &mut dyn FnMut(&JournalBlock<'_>)) -> Result<JournalReplay> {
         check_chain(&self.used)?;
         let (replay, tail, torn) = replay_all(&self.used, &mut |head, body| {
@@ -224,12 +230,12 @@ impl<'a> JournalBlock<'a> {
         }
     }
 
-    /// How many frames it says it has.
+    /// The number of frames according to its header.
     pub fn frame_count(&self) -> u32 {
         self.head.frames
     }
 
-    /// What was durable when it was built: everything below this file and offset.
+    /// The file and offset below which everything was durable when the block was built.
     pub fn durable_upto(&self) -> (u32, u32) {
         (self.head.durable_upto.file, self.head.durable_upto.offset)
     }
@@ -242,7 +248,8 @@ impl<'a> JournalBlock<'a> {
             .map(move |(offset, head, payload)| frame_of(begin + offset as u64, &head, payload))
     }
 
-    /// A block's CRC covers its frames; theirs go with them when they are copied, and have to be right too.
+    /// The block's CRC already covers its frames, but each frame's own CRC travels with it when it is copied, so it
+    /// must be correct too.
     fn verify_frames(&self) -> Result<()> {
         for (offset, head, _) in Frames::new(self.body).map_while(|frame| frame.ok()) {
             if FrameHead::decode_verified(&self.body[offset..]).is_err() {

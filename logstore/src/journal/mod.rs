@@ -1,14 +1,21 @@
-//! The shared, short-lived write-ahead part of the log: all shards of a node, in append order.
+//! The journal: the short-lived write-ahead part of the log, shared by all shards of a node and written in append
+//! order.
 //!
-//! What always holds: an entry is readable when `append` returns and durable when its completion is
-//! called; everything of one shard is written in the order it was asked for; after a failed write or sync
-//! nothing more is acknowledged.
+//! Invariants:
 //!
-//! The parts: `frame`, `block`, `file` and `checkpoint` say what the bytes are; `batch`, `queue`, `index` and `tail_cache` are
-//! what is in memory, held together by `state` under one lock; `writer` is the one who writes and `driver` who steps it, `reserve`
-//! makes files before it needs them, `copy_forward` frees old ones, `held` says who holds them back, `reader` reads; `recovery`,
-//! `scan`, `replay` and `hole` bring it all back, `around` what of it is sound; `inspect` looks at it without changing anything.
-//! `shard_log` and `options` are what callers hand in and get back.
+//! - An entry is readable when `append` returns, and durable when its completion is called.
+//! - The operations of one shard are written in the order they were submitted.
+//! - After a failed write or sync, nothing more is acknowledged.
+//!
+//! Modules:
+//!
+//! - On-disk format: `frame`, `block`, `file` and `checkpoint`.
+//! - In-memory state: `batch`, `queue`, `index` and `tail_cache`, combined in `state` under one lock.
+//! - Writing: `writer` writes blocks and `driver` steps it. `reserve` prepares files in advance, `copy_forward` frees
+//!   old files, and `held` reports which shards pin them.
+//! - Reading: `reader`, and `inspect` for read-only offline inspection.
+//! - Recovery: `recovery`, `scan`, `replay` and `hole`. `around` recovers the intact part of a damaged journal.
+//! - Public argument and result types: `shard_log` and `options`.
 
 mod around;
 mod batch;
@@ -70,22 +77,22 @@ use reserve::Files;
 use state::{Shared, State};
 use writer::Writer;
 
-/// Called once when what it came with is synced, on the writer thread: it must not block. What is refused is told
-/// at once, on the caller's.
+/// Called once, on the writer thread, when the operation it was submitted with is synced. It must not block. If the
+/// operation is refused, it is called immediately on the caller's thread.
 pub type Completion = Box<dyn FnOnce(std::result::Result<(), std::io::Error>) + Send>;
 
-/// Why the journal refuses an append before it is made; nothing was written.
+/// The reason the journal would refuse an append. Nothing has been written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// Fewer ready files than the reserve: no room that is certain.
+    /// There are fewer ready files than the reserve requires, so space is not guaranteed.
     NoSpace,
-    /// The writer's queue holds as many bytes as it may.
+    /// The writer's queue has reached its byte limit.
     QueueFull,
     /// The journal has stopped after a failed write or sync.
     Stopped,
 }
 
-/// Entries that are named at most, of those that are lost.
+/// The maximum number of lost entries that are reported.
 const LOST_TOLD_MAX: usize = 8;
 
 /// The journal of a node; a cheap handle, clone it freely.
@@ -109,10 +116,11 @@ impl Journal {
         Ok(Journal { writer: Arc::new(WriterEnd::of_thread(writer, shared.clone())?), shared })
     }
 
-    /// Opens it as [`Journal::open`] does, without a thread: the caller steps the writer, and files are made within steps, whatever
-    /// the executor of the options. For simulations, where what happens in which order is not the operating system's affair.
+    /// Like [`Journal::open`], but starts no thread. The caller steps the writer, and files are prepared within steps
+    /// regardless of the executor in the options. For simulations, where the order of events must not depend on the
+    /// operating system.
     ///
-    /// `on_ring` is called when a writer that waits may have something to do. It must not call the journal.
+    /// `on_ring` is called when a waiting writer may have work to do. It must not call into the journal.
     pub fn open_stepped(
         disk: Arc<dyn Disk>,
         options: JournalOptions,
@@ -125,7 +133,7 @@ impl Journal {
         Ok((Journal { writer: end, shared }, SteppedWriter::new(writer)))
     }
 
-    /// What was durable, and the writer that goes on behind it.
+    /// Recovers the durable state and creates a writer that continues after it.
     fn recover(
         disk: Arc<dyn Disk>,
         mut options: JournalOptions,
@@ -157,19 +165,19 @@ impl Journal {
         Ok((shared, writer))
     }
 
-    /// Opens what is sound of a damaged journal, for reading alone: nothing is written, everything new is refused. States what
-    /// is damaged.
+    /// Opens the intact part of a damaged journal read-only: nothing is written and all new operations are refused.
+    /// Also returns a description of the damage.
     pub fn open_around_damage(disk: Arc<dyn Disk>, options: JournalOptions) -> Result<(Journal, JournalDamage)> {
         around::open(disk, options)
     }
 
-    /// Where it lies; so do the sealed segments.
+    /// The disk that holds the journal and the sealed segments.
     pub fn disk(&self) -> &Arc<dyn Disk> {
         &self.shared.disk
     }
 
-    /// Another file of this node has failed a write or sync for good: nothing is accepted from here on, and `on_fatal` is
-    /// called.
+    /// Reports that a write or sync of another file on this node has failed permanently. The journal accepts nothing
+    /// from now on, and `on_fatal` is called.
     pub fn fail(&self, error: &Error) {
         let is_first = {
             let mut state = self.shared.state.lock();
@@ -189,12 +197,12 @@ impl Journal {
         shards
     }
 
-    /// What the journal knows of a shard (all `None` if nothing).
+    /// The journal's state for a shard (all `None` if the shard is unknown).
     pub fn shard_log(&self, shard: ShardId) -> ShardLog {
         self.shared.state.lock().shards.get(&shard).map(state::ShardState::log).unwrap_or_default()
     }
 
-    /// Whether an append of `bytes` would be accepted now. Asked before the proposal is made: never after.
+    /// Whether an append of `bytes` would be accepted now. Call this before making the proposal, never after.
     pub fn check_room(&self, bytes: usize) -> std::result::Result<(), Refused> {
         let (state, options) = (self.shared.state.lock(), &self.shared.options);
         if state.running().is_err() {
@@ -242,7 +250,7 @@ impl Journal {
         });
     }
 
-    /// Notes the committed id; written with the next block, never waited for.
+    /// Records the committed id. It is written with the next block, and is never waited for.
     pub fn save_committed(&self, shard: ShardId, committed: Option<LogId>) {
         let mut state = self.shared.state.lock();
         let known = state.shards.entry(shard).or_default();
@@ -255,18 +263,18 @@ impl Journal {
         }
     }
 
-    /// Forgets entries after `last` (all for `None`); at the head of the queue of other work of other shards,
-    /// never before earlier work of the same shard.
+    /// Removes the entries after `last` (all entries for `None`). The truncation is queued ahead of other shards'
+    /// operations, but never ahead of earlier operations of the same shard.
     pub fn truncate_after(&self, shard: ShardId, last: Option<LogId>, done: Completion) {
         self.urgent(shard, What::Truncate(last), done, |state| state.truncate_after(shard, last));
     }
 
-    /// Forgets entries up to and including `upto`.
+    /// Removes the entries up to and including `upto`.
     pub fn purge(&self, shard: ShardId, upto: LogId, done: Completion) {
         self.urgent(shard, What::Purge(upto), done, |state| state.purge_upto(shard, upto));
     }
 
-    /// Entries of `range` from its first on that are in the tail cache, up to about `bytes_max` (at least one);
+    /// The entries at the start of `range` that are in the tail cache, up to about `bytes_max` (at least one). Returns
     /// `None` if the first is not cached. Never blocks.
     pub fn read_cached(&self, shard: ShardId, range: Range<LogIndex>, bytes_max: usize) -> Option<Vec<Entry>> {
         self.shared.state.lock().cache.get(shard, range, bytes_max)
@@ -278,25 +286,25 @@ impl Journal {
         indexes.iter().map_while(|index| cache.at(shard, *index)).collect()
     }
 
-    /// Entries of `range` from its first on, from cache or by `pread`, up to about `bytes_max` (at least one) or the
-    /// end of the log. Blocks: call it off the async workers.
+    /// Reads entries from the start of `range`, from the cache or with `pread`, up to about `bytes_max` (at least one)
+    /// or the end of the log. This blocks, so do not call it on an async worker.
     pub fn read(&self, shard: ShardId, range: Range<LogIndex>, bytes_max: usize) -> Result<Vec<Entry>> {
         reader::read(&self.shared, shard, range, bytes_max)
     }
 
-    /// Bytes of the shard's frames that are not purged: what it holds back of the journal.
+    /// Bytes of the shard's unpurged frames, that is, how much of the journal it pins.
     pub fn live_bytes(&self, shard: ShardId) -> u64 {
         self.shared.state.lock().shards.get(&shard).map_or(0, |shard| shard.index.frame_bytes())
     }
 
-    /// Why entries of a shard that are not purged cannot be read any more, as far as copying them has found out; nothing, as a rule.
+    /// The errors for the shard's unpurged entries that copy-forward found unreadable. Normally empty.
     pub fn lost(&self, shard: ShardId) -> Vec<Error> {
         let state = self.shared.state.lock();
         let lost = state.shards.get(&shard).into_iter().flat_map(|shard| shard.lost.keys());
         lost.filter_map(|index| state.lost(shard, *index)).take(LOST_TOLD_MAX).collect()
     }
 
-    /// Whether there are such entries.
+    /// Whether copy-forward found any of the shard's unpurged entries unreadable.
     pub fn has_lost(&self, shard: ShardId) -> bool {
         self.shared.state.lock().shards.get(&shard).is_some_and(|shard| !shard.lost.is_empty())
     }
@@ -327,7 +335,7 @@ impl Journal {
     }
 }
 
-/// The first file of a journal that has none with blocks.
+/// Starts the first file of a journal that has no blocks yet.
 fn begin(shared: &Shared, checkpoint: &Checkpoint) -> Result<Tail> {
     let ready = shared.state.lock().files.ready.pop_front();
     let ready = match ready {
@@ -342,8 +350,8 @@ fn begin(shared: &Shared, checkpoint: &Checkpoint) -> Result<Tail> {
     Ok(Tail { file: ready, last_block: file::FILE_HEAD as u32, offset })
 }
 
-/// Queues an append in parts of about `part_bytes`; only the last tells the caller, as parts of one shard are written
-/// in order.
+/// Queues an append in parts of about `part_bytes`. Only the last part notifies the caller, because the parts of one
+/// shard are written in order.
 fn queue_parts(
     state: &mut State,
     shard: ShardId,

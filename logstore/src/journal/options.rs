@@ -1,6 +1,7 @@
-//! Sizes and bounds of a journal.
+//! Sizes and limits of a journal.
 //!
-//! What always holds: once checked, every frame that is let in fits a file beside its headers and the checkpoint.
+//! Invariant: once the options are validated, every accepted frame fits in a file together with its headers and the
+//! checkpoint.
 
 use std::time::Duration;
 
@@ -8,28 +9,29 @@ use super::executor::Executor;
 use super::position::ALIGN;
 use crate::{Error, Result};
 
-/// Sizes and bounds.
+/// Sizes and limits of a journal.
 #[derive(Clone, Debug)]
 pub struct JournalOptions {
     /// Size of one journal file: a multiple of 4 KiB, from 64 KiB to below 4 GiB.
     pub file_bytes: u64,
-    /// Most bytes in one block (one group commit), unless a single append is larger.
+    /// Maximum bytes in one block (one group commit), unless a single append is larger.
     pub block_bytes_max: usize,
     /// Files kept ready ahead of the active one.
     pub reserve_files: usize,
-    /// Files with blocks beyond which live entries of the oldest are copied forward. At least 1, the one being written.
+    /// When more files than this hold blocks, the live entries of the oldest are copied forward. At least 1, the file
+    /// being written.
     pub held_files_max: usize,
     /// Bytes of recent entries kept in memory, all shards together.
     pub tail_cache_bytes: usize,
-    /// Most bytes queued for the writer.
+    /// Maximum bytes queued for the writer.
     pub queue_bytes_max: usize,
-    /// After how much idleness the last acknowledged block is proven on disk.
+    /// The idle time after which a proof block is written for the last acknowledged block.
     pub proof_after: Duration,
     /// Whether recycled files are zeroed before they are used again: see [`Journal::zero_recycled`](super::Journal::zero_recycled).
     pub zero_recycled: bool,
-    /// Chance, taken from the operating system by the caller: file salts are made of it.
+    /// A random seed for file salts, which the caller obtains from the operating system.
     pub salt_seed: u64,
-    /// Where files are prepared.
+    /// The executor that prepares files.
     pub executor: Executor,
 }
 
@@ -51,7 +53,7 @@ impl Default for JournalOptions {
 }
 
 impl JournalOptions {
-    /// The bounds of a file are those of its format; blocks must leave room for a checkpoint.
+    /// Checks the file size against the limits of the format, and caps the block size to leave room for a checkpoint.
     pub(super) fn check(&mut self) -> Result<()> {
         let possible = (64 << 10)..=u64::from(u32::MAX);
         if !possible.contains(&self.file_bytes) || !self.file_bytes.is_multiple_of(ALIGN) {
@@ -62,7 +64,7 @@ impl JournalOptions {
         Ok(())
     }
 
-    /// An append of more than this is queued in parts, so that a block stays near its bound.
+    /// A larger append is queued in parts, so that blocks stay close to their size limit.
     pub(super) fn part_bytes(&self) -> usize {
         self.block_bytes_max.min(256 << 10)
     }

@@ -1,12 +1,12 @@
-//! Places in the journal: a file and a byte in it, ordered as they were written.
+//! Positions in the journal: a file number and a byte offset, ordered by time of writing.
 
 use std::fmt;
 
-/// Everything in the journal that is aligned is aligned to this: the page of the file system's cache, and
-/// what devices write as one.
+/// The alignment of journal headers and blocks. It is the page size of the file system cache and the unit in which
+/// devices write.
 pub(crate) const ALIGN: u64 = 4096;
 
-/// A byte of the journal. Files are numbered in the order they are used, so positions only grow.
+/// A byte position in the journal. Files are numbered in the order they are used, so positions only increase.
 ///
 /// On disk: `file << 32 | offset`. At 500 MB/s in files of 256 MiB the numbers last for 68 years.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,8 +1,10 @@
-//! What waits for the writer.
+//! The queue of operations waiting for the journal writer.
 //!
-//! What always holds: work of one shard leaves in the order it came. Votes, truncations and purges overtake the
-//! appends of *other* shards; what their own shard queued before them comes along. Work is put where it will be
-//! written: whoever takes a batch takes its buffer, and gives the last one back.
+//! Invariant: the operations of one shard are dequeued in the order they arrived. Votes, truncations and purges
+//! overtake the appends of *other* shards, and take the earlier appends of their own shard with them.
+//!
+//! Frames are queued directly in the buffer that will be written. The writer takes a batch together with its buffer and
+//! returns the previous one.
 
 use std::collections::VecDeque;
 
@@ -11,7 +13,7 @@ use crate::id::ShardId;
 use super::batch::{Batch, What, Work};
 use super::block::BLOCK_HEAD;
 
-/// Buffers kept for later: as many as are filled and written at one time.
+/// The number of buffers kept for reuse: as many as are being filled and written at one time.
 const SPARES_MAX: usize = 2;
 
 /// The writer's queue.
@@ -19,13 +21,14 @@ pub(crate) struct Queue {
     urgent: VecDeque<Batch>,
     appends: VecDeque<Batch>,
     spares: Vec<Batch>,
-    /// Of the frames of one batch, unless one work has more.
+    /// Maximum bytes of frames in one batch, unless a single operation is larger.
     batch_bytes_max: usize,
     bytes: usize,
 }
 
 impl Queue {
-    /// An empty queue whose batches hold so many bytes of frames at most, unless one work has more.
+    /// An empty queue whose batches hold at most `batch_bytes_max` bytes of frames, unless a single operation is
+    /// larger.
     pub fn new(batch_bytes_max: usize) -> Queue {
         Queue { urgent: VecDeque::new(), appends: VecDeque::new(), spares: Vec::new(), batch_bytes_max, bytes: 0 }
     }
@@ -39,14 +42,14 @@ impl Queue {
         self.bytes
     }
 
-    /// Adds an append, which has so many frames, behind everything else.
+    /// Adds an append of `count` frames at the end of the queue.
     pub fn push(&mut self, work: Work, frames: &[u8], count: u32) {
         self.bytes += frames.len();
         let Queue { appends, spares, batch_bytes_max, .. } = self;
         put(appends, spares, *batch_bytes_max, work, frames, count);
     }
 
-    /// Adds work that waits for no other shard.
+    /// Adds an operation that overtakes the appends of other shards.
     pub fn push_urgent(&mut self, work: Work, frames: &[u8], count: u32) {
         self.bytes += frames.len();
         if self.appends.iter().any(|batch| batch.works.iter().any(|append| append.shard == work.shard)) {
@@ -56,7 +59,7 @@ impl Queue {
         put(urgent, spares, *batch_bytes_max, work, frames, count);
     }
 
-    /// Gives the next batch for one that is written; an empty one if nothing waits.
+    /// Replaces `batch`, which has been written, with the next batch, or with an empty one if nothing is queued.
     pub fn take(&mut self, batch: &mut Batch) {
         let next = self.urgent.pop_front().or_else(|| self.appends.pop_front());
         let Some(mut next) = next else { return batch.clear() };
@@ -71,24 +74,24 @@ impl Queue {
         self.spare(spent);
     }
 
-    /// Everything that waits.
+    /// Removes and returns all queued operations.
     pub fn drain(&mut self) -> impl Iterator<Item = Work> {
         let batches = self.urgent.drain(..).chain(self.appends.drain(..));
         batches.flat_map(|batch| batch.works)
     }
 
-    /// States that work of so many bytes is done.
+    /// Records that `bytes` bytes of operations have been written.
     pub fn written(&mut self, bytes: usize) {
         self.bytes -= bytes;
     }
 
-    /// Whether entries are to be forgotten by work that is still queued.
+    /// Whether a truncation or purge is still queued.
     pub fn forgets(&self) -> bool {
         let mut works = self.urgent.iter().flat_map(|batch| &batch.works);
         works.any(|work| matches!(work.what, What::Truncate(_) | What::Purge(_)))
     }
 
-    /// Moves the appends of a shard to the urgent work.
+    /// Moves the appends of a shard to the urgent queue.
     fn bring_along(&mut self, shard: ShardId) {
         for batch in std::mem::take(&mut self.appends) {
             for work in batch.works {
@@ -100,7 +103,7 @@ impl Queue {
         }
     }
 
-    /// Keeps buffers for later, unless there are enough, or they are of an append that was larger than a block should be.
+    /// Keeps a buffer for reuse, unless there are enough or it grew for an oversized append.
     fn spare(&mut self, mut spent: Batch) {
         if self.spares.len() < SPARES_MAX && spent.block.capacity() <= 2 * (self.batch_bytes_max + BLOCK_HEAD) {
             spent.clear();
@@ -109,7 +112,7 @@ impl Queue {
     }
 }
 
-/// Adds work to the last batch that has room.
+/// Adds an operation to the last batch, or to a new batch if it does not fit.
 fn put(
     to: &mut VecDeque<Batch>,
     spares: &mut Vec<Batch>,

@@ -1,4 +1,5 @@
-//! Reads entries: those in memory as they are, the others by `pread`, verified, many with one call.
+//! Reads journal entries. Cached entries come from memory; the others are read with `pread`, many per call, and
+//! verified.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,9 +18,10 @@ use super::position::Position;
 use super::recovery::rot;
 use super::state::{Shared, State};
 
-/// Read with one call at most, frames of other shards in between included.
+/// The maximum size of one read, including other shards' frames in between.
 const RUN_BYTES_MAX: u32 = 1 << 20;
-/// Read over rather than begin another call: about what is copied in the time that one takes.
+/// The largest gap that is read through rather than starting another call. Copying this much takes about as long as one
+/// call.
 const GAP_BYTES_MAX: u32 = 8 << 10;
 
 /// Entries of a shard from the first of `range` on, up to about `bytes_max`, at least one.
@@ -38,7 +40,7 @@ pub(crate) fn read(shared: &Shared, shard: ShardId, range: Range<LogIndex>, byte
     Ok(entries)
 }
 
-/// Adds the entries at these places of one file.
+/// Reads the entries at `places`, all in one file, and appends them to `entries`.
 pub(crate) fn read_places(
     file: &dyn DataFile,
     shard: ShardId,
@@ -48,8 +50,7 @@ pub(crate) fn read_places(
     runs(places).try_for_each(|run| read_run(file, shard, run, entries))
 }
 
-/// What is to be read where; made under the lock, carried out without it. While the plan holds a file, the
-/// file is not recycled.
+/// A read plan. It is made under the lock and executed without it. A file is not recycled while a plan refers to it.
 struct Plan {
     places: Vec<(LogIndex, Position, Location)>,
     files: Vec<(u32, Arc<dyn DataFile>)>,
@@ -93,10 +94,11 @@ impl Plan {
     }
 }
 
-/// An entry, and where it is.
+/// An entry's index, position and location.
 pub(crate) type Place = (LogIndex, Position, Location);
 
-/// Cuts places of one file into runs that one call reads. Copies may lie behind the entries that follow them.
+/// Splits places in one file into runs that can each be read with one call. A copy may be stored after the entries that
+/// follow it in the log.
 fn runs(places: &[Place]) -> impl Iterator<Item = &[Place]> {
     let mut rest = places;
     std::iter::from_fn(move || {
@@ -136,7 +138,7 @@ fn read_run(file: &dyn DataFile, shard: ShardId, run: &[Place], entries: &mut Ve
     Ok(())
 }
 
-/// `None` if the frame does not verify, or is not the entry it should be.
+/// Returns `None` if the frame does not verify or is not the expected entry.
 fn decode(bytes: &Bytes, shard: ShardId, index: LogIndex, location: &Location) -> Option<Entry> {
     let (head, payload) = FrameHead::decode_verified(bytes).ok()?;
     let expected = head.kind == FrameKind::Entry

@@ -1,9 +1,9 @@
-//! Brings a journal back: which files count, what every shard's frames say, where the tail is.
+//! Journal recovery: finds the valid files, replays the frames of every shard and locates the tail.
 //!
-//! What always holds: a torn tail is cut, rot never is. The writer builds a block only after everything before it is
-//! synced, so whatever is before a readable header of the same life, or below what any block states as durable,
-//! was durable once: if it does not verify now, that is rot. Only a bad block with nothing
-//! after it can be one whose write was interrupted, and nobody was told of that.
+//! Invariant: a torn tail is truncated, but corruption never is. The writer builds a block only after everything before
+//! it is synced. So anything that precedes a readable header of the same file incarnation, or lies below a position
+//! that some block records as durable, was once durable, and is corrupt if it no longer verifies. Only a bad block with
+//! nothing after it can be an interrupted write, and such a block was never acknowledged.
 
 use std::collections::BTreeMap;
 
@@ -22,48 +22,48 @@ use super::scan::{Found, Scan};
 use super::state::ShardState;
 
 pub(crate) const REPAIR: &str = "restore this node's data directory from a copy or a backup";
-/// A checkpoint block is smaller: that of 4,096 shards has 0.8 MB.
+/// An upper bound on the size of a checkpoint block. One for 4,096 shards takes 0.8 MB.
 const CHECKPOINT_BYTES_MAX: u64 = 1 << 20;
 
-/// What a journal's files held.
+/// The state recovered from a journal's files.
 pub(crate) struct Recovered {
     pub shards: HashMap<ShardId, ShardState>,
     pub files: Files,
     /// `None` if there is no file with blocks.
     pub tail: Option<Tail>,
-    /// What its files say they belong to, if there are any that do.
+    /// The journal id in the file headers, if any of them has one.
     pub journal: Option<u64>,
 }
 
-/// Where a journal goes on.
+/// The point at which writing resumes.
 pub(crate) struct Tail {
     /// The newest file.
     pub file: ReadyFile,
-    /// Where its last block begins: the only one that may not be synced.
+    /// The offset of its last block, the only one that might not be synced.
     pub last_block: u32,
-    /// Where its next block goes.
+    /// The offset for the next block.
     pub offset: u32,
 }
 
-/// One file of the folder whose header verifies.
+/// A file in the journal directory whose header verifies.
 pub(super) struct Candidate {
     pub(super) ready: ReadyFile,
-    /// Where the file before it ends, as its checkpoint block states; `None` if it holds no block.
+    /// The end of the previous file according to this file's checkpoint block, or `None` if this file has no blocks.
     pub(super) before: Option<Position>,
 }
 
-/// Told of every block that is replayed.
+/// A callback for each replayed block.
 pub(super) type Visit<'a> = &'a mut dyn FnMut(&BlockHead, &[u8]) -> Result<()>;
 
 /// Where the blocks of a file end.
 struct FileEnd {
     last_block: u64,
     offset: u64,
-    /// Bytes of the block there whose write was interrupted.
+    /// The length of the torn block at `offset`, if there is one.
     torn: Option<u32>,
 }
 
-/// Reads everything under `journal/`. Changes nothing but leftovers of preparation.
+/// Reads everything under `journal/`. The only change it makes is to remove leftover files.
 pub(crate) fn recover(disk: &dyn Disk, file_bytes: u64) -> Result<Recovered> {
     let (candidates, aside) = candidates(disk)?;
     let journal = check_journal(&candidates)?;
@@ -83,12 +83,12 @@ pub(crate) fn recover(disk: &dyn Disk, file_bytes: u64) -> Result<Recovered> {
         take_ready(disk, &mut files, candidate.ready, file_bytes, newest)?;
     }
     let shards = replay.finish(&aside)?;
-    // Nothing is lost with them any more: what they alone held has been purged.
+    // The set-aside files are no longer needed: the entries that only they held have been purged.
     remove_leftovers(disk, &aside.iter().map(SetAside::path).collect::<Vec<_>>())?;
     Ok(Recovered { shards, files, tail, journal })
 }
 
-/// The journal that the files belong to. One that says otherwise than most came from elsewhere.
+/// The id of the journal that the files belong to. A file whose id differs from the majority is foreign.
 fn check_journal(candidates: &[Candidate]) -> Result<Option<u64>> {
     let mut files = BTreeMap::<u64, Vec<u32>>::new();
     for head in candidates.iter().map(|candidate| candidate.ready.head).filter(|head| head.journal != 0) {
@@ -103,7 +103,7 @@ fn check_journal(candidates: &[Candidate]) -> Result<Option<u64>> {
     }
 }
 
-/// Files with blocks, files ready for them, and those set aside; what an interrupted preparation left is removed.
+/// Lists the used, ready and set-aside files, and removes the leftovers of an interrupted preparation.
 fn candidates(disk: &dyn Disk) -> Result<(Vec<Candidate>, Vec<SetAside>)> {
     let (mut found, mut aside, mut leftovers) = (Vec::new(), Vec::new(), Vec::new());
     for name in disk.list(DIRECTORY).context("list", DIRECTORY)? {
@@ -119,14 +119,16 @@ fn candidates(disk: &dyn Disk) -> Result<(Vec<Candidate>, Vec<SetAside>)> {
     Ok((found, aside))
 }
 
-/// A file has this name only once its header is synced: one that does not verify was lost, and what else with it nobody knows.
+/// Opens a journal file. A file gets its final name only after its header is synced, so a header that does not verify
+/// is corrupt, and an unknown amount of data may be lost with it.
 pub(super) fn candidate(disk: &dyn Disk, number: u32) -> Result<Candidate> {
     let ready = headed(disk, number)?;
     let before = checkpoint_before(&mut Scan::new(ready.head, &*ready.file))?;
     Ok(Candidate { ready, before })
 }
 
-/// The same for who reads around damage: a file whose checkpoint is bad follows no file that is known.
+/// Like `candidate`, for reading a damaged journal: a file with a corrupt checkpoint is treated as having an unknown
+/// predecessor.
 pub(super) fn candidate_around(disk: &dyn Disk, number: u32) -> Result<Candidate> {
     let ready = headed(disk, number)?;
     let before = match checkpoint_before(&mut Scan::new(ready.head, &*ready.file)) {
@@ -152,8 +154,8 @@ fn headed_at(disk: &dyn Disk, number: u32, path: String) -> Result<ReadyFile> {
     Ok(ReadyFile { head, file })
 }
 
-/// What the checkpoint block at the file's begin states as the end of the file before. A bad one with blocks
-/// after it is rot; with none, the file was not used yet.
+/// The end of the previous file, as recorded in the checkpoint block at the start of this one. A bad checkpoint
+/// followed by other blocks is corruption. If none follow, the file has not been used yet.
 fn checkpoint_before(scan: &mut Scan<'_>) -> Result<Option<Position>> {
     if let Found::Block(head, _) = scan.at(FILE_HEAD)?
         && head.kind == BlockKind::Checkpoint
@@ -167,7 +169,7 @@ fn checkpoint_before(scan: &mut Scan<'_>) -> Result<Option<Position>> {
     }
 }
 
-/// Every file names the one before it; only the oldest may name one that has been recycled.
+/// Checks that every file refers to its predecessor. Only the oldest may refer to a file that has been recycled.
 pub(super) fn check_chain(used: &[Candidate]) -> Result<()> {
     for pair in used.windows(2) {
         let (expected, found) = (pair[1].before.map(|before| before.file), pair[0].ready.head.number);
@@ -179,7 +181,7 @@ pub(super) fn check_chain(used: &[Candidate]) -> Result<()> {
     Ok(())
 }
 
-/// Replays all files; also states how long the torn block at the tail is, if there is one.
+/// Replays all files. Also returns the length of the torn block at the tail, if there is one.
 pub(super) fn replay_all(used: &[Candidate], visit: Visit<'_>) -> Result<(Replay, Option<Tail>, Option<u32>)> {
     let (mut replay, mut tail, mut torn) = (Replay::default(), None, None);
     for (place, candidate) in used.iter().enumerate() {
@@ -215,7 +217,8 @@ fn replay_file(scan: &mut Scan<'_>, replay: &mut Replay, end: Option<u64>, visit
     Ok(FileEnd { last_block, offset, torn })
 }
 
-/// The end of the newest file: all that follows must be bytes that were never durable. States how long a torn block is.
+/// Checks the end of the newest file: nothing after it may ever have been durable. Returns the length of the torn
+/// block, if any.
 fn check_tail(scan: &mut Scan<'_>, replay: &Replay, offset: u64, proven: u64) -> Result<Option<u32>> {
     let file_bytes = scan.head.file_bytes;
     let later = scan.next_head(offset + ALIGN, file_bytes)?;
@@ -229,7 +232,8 @@ fn check_tail(scan: &mut Scan<'_>, replay: &Replay, offset: u64, proven: u64) ->
     })
 }
 
-/// Names what lies in the bad block at `offset`, as far as its own intact frames and the blocks after it tell.
+/// Builds the error for the bad block at `offset`. The affected entries are inferred from its intact frames and from
+/// the blocks after it.
 pub(super) fn rot_in(scan: &mut Scan<'_>, replay: &Replay, offset: u64, upto: u64) -> Result<Error> {
     let mut neighbours = Neighbours::default();
     if let Found::BadBody(_, body) = scan.at(offset)? {
@@ -251,7 +255,8 @@ fn durable_in(upto: Position, number: u32) -> u64 {
     if upto.file == number { u64::from(upto.offset) } else { 0 }
 }
 
-/// Keeps a file without blocks for later; one of another size, or older than the newest used, goes.
+/// Keeps a file without blocks for later use. Removes it if it has the wrong size or is older than the newest used
+/// file.
 fn take_ready(disk: &dyn Disk, files: &mut Files, ready: ReadyFile, file_bytes: u64, newest: u32) -> Result<()> {
     let path = file::path(ready.head.number);
     let len = ready.file.len().context("measure", &path)?;
@@ -262,7 +267,7 @@ fn take_ready(disk: &dyn Disk, files: &mut Files, ready: ReadyFile, file_bytes: 
     Ok(())
 }
 
-/// A file that was set aside because entries in it could not be read any more.
+/// A file that was set aside because it has unreadable entries.
 pub(super) struct SetAside {
     number: u32,
     /// The first block that does not verify.
@@ -270,7 +275,7 @@ pub(super) struct SetAside {
 }
 
 impl SetAside {
-    /// Looks where the file is bad; unlike one that counts it need not have a header.
+    /// Finds where the file is corrupt. Unlike a regular journal file, it need not have a valid header.
     pub(super) fn look(disk: &dyn Disk, number: u32) -> Result<SetAside> {
         let Ok(ready) = headed_at(disk, number, file::aside_path(number)) else {
             return Ok(SetAside { number, offset: 0 });
@@ -286,7 +291,7 @@ impl SetAside {
         file::aside_path(self.number)
     }
 
-    /// Says that entries are lost with it.
+    /// The error that reports entries lost with this file.
     pub(super) fn rot(&self, affected: &str) -> Error {
         let what = "entries that were durable could not be read when they were to be copied; the file was set aside";
         rot_in_file(self.path(), self.offset, what, affected)

@@ -1,4 +1,4 @@
-//! What the frames of the recovered blocks add up to, shard by shard.
+//! Replays the frames of recovered blocks into per-shard state.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ use super::position::Position;
 use super::recovery::{SetAside, rot};
 use super::state::ShardState;
 
-/// Where a log begins of which a checkpoint says nothing: those written before checkpoints did.
+/// The first log index assumed if a checkpoint gives none, as in journals written before checkpoints recorded it.
 const FIRST_INDEX: u64 = 1;
 
 /// All shards, as of the last block replayed.
@@ -33,18 +33,18 @@ pub(crate) struct Replay {
 pub(super) struct Replayed {
     pub(super) marks: ShardMarks,
     pub(super) index: EntryIndex,
-    /// Entries that lay before the oldest file; the index begins after them.
+    /// Entries written before the oldest file. The index starts after them.
     pub(super) before_oldest: Hole,
 }
 
-/// A block that verifies but does not follow from what is before it.
+/// A block that verifies but is inconsistent with the blocks before it.
 pub(crate) struct Inconsistent {
     pub what: String,
     pub affected: String,
 }
 
 impl Replay {
-    /// Takes in the frames of a block; `at` is where the first begins.
+    /// Replays the frames of a block. `at` is the position of the first.
     pub fn block(&mut self, kind: BlockKind, at: Position, body: &[u8]) -> std::result::Result<(), Inconsistent> {
         let oldest = self.blocks == 0;
         self.blocks += 1;
@@ -61,7 +61,8 @@ impl Replay {
         Ok(())
     }
 
-    /// The shards and entries between what has been replayed and the first that blocks further on hold.
+    /// Describes the shards and entries missing between what has been replayed and the first entries of the later
+    /// blocks.
     pub fn affected(&self, neighbours: &Neighbours) -> String {
         let known = self.shards.keys().chain(neighbours.first_after.keys()).chain(&neighbours.inside);
         let shards: BTreeSet<ShardId> = known.copied().collect();
@@ -88,7 +89,7 @@ impl Replay {
         (!gaps.is_empty()).then(|| gaps.join(", "))
     }
 
-    /// The shards' states. Entries that are gone with an older file and not purged are an error.
+    /// Returns the state of each shard. Fails if unpurged entries were in an older file that no longer exists.
     pub fn finish(self, aside: &[SetAside]) -> Result<HashMap<ShardId, ShardState>> {
         let mut states = HashMap::with_capacity(self.shards.len());
         for (id, shard) in self.shards {
@@ -136,8 +137,8 @@ impl Replayed {
         Ok(())
     }
 
-    /// A copy is written of what is live, after all frames that could say otherwise. So it takes the place of an entry that
-    /// is the same, or of one that lay before the oldest file, and of none that came later.
+    /// Replays a copy. Only live entries are copied, after all frames that could have removed them. A copy therefore
+    /// replaces an identical entry or one written before the oldest file, and never a later entry.
     pub(super) fn copy(&mut self, head: &FrameHead, at: Position) -> std::result::Result<(), Inconsistent> {
         let (index, copied) = (head.id.index, Location::at(at, head.id.term, head.len));
         match self.index.get(index) {
@@ -164,7 +165,7 @@ impl Replayed {
         self.before_oldest.purge_upto(upto.index);
     }
 
-    /// The oldest file's checkpoint states the last entry before it.
+    /// Records the last entry before the oldest file, as given by that file's checkpoint.
     pub(super) fn begin_after(&mut self, last: Option<LogId>) {
         let purged = self.marks.purged.map(|purged| purged.index.0.saturating_add(1));
         let first = purged.or(self.marks.first.map(|first| first.0)).unwrap_or(FIRST_INDEX);
@@ -178,14 +179,14 @@ impl Replayed {
         self.index.get(index).map(|location| location.term)
     }
 
-    /// What a running journal knows of the shard.
+    /// Converts to the shard state of a running journal.
     pub(super) fn into_state(self) -> ShardState {
         let ShardMarks { vote, committed, purged, last, .. } = self.marks;
         let index = self.before_oldest.into_index(self.index);
         ShardState { vote, committed, purged, last, index, ..Default::default() }
     }
 
-    /// A later checkpoint states where the shard ended: it must be where replay has come to.
+    /// Checks that the shard's last entry in a later checkpoint is the one that replay has reached.
     fn check_end(&self, stated: &FrameHead) -> std::result::Result<(), Inconsistent> {
         if stated.marked() == self.marks.last {
             return Ok(());
@@ -202,7 +203,7 @@ impl Replayed {
     }
 }
 
-/// What the surroundings of a bad block tell of it.
+/// Information about a bad block, gathered from its intact frames and the blocks after it.
 #[derive(Default)]
 pub(crate) struct Neighbours {
     /// The first entry of each shard in the blocks after it.
@@ -212,13 +213,13 @@ pub(crate) struct Neighbours {
 }
 
 impl Neighbours {
-    /// Takes in the bad block's own bytes.
+    /// Examines the body of the bad block itself.
     pub fn inside(&mut self, body: &[u8]) {
         let frames = Frames::new(body).filter_map(|frame| FrameHead::decode_verified(&body[frame.ok()?.0..]).ok());
         self.inside.extend(frames.map(|(head, _)| head.shard));
     }
 
-    /// Takes in a good block further on.
+    /// Examines a later, valid block.
     pub fn after(&mut self, body: &[u8]) {
         for (_, head, _) in Frames::new(body).filter_map(|frame| frame.ok()) {
             if head.kind == FrameKind::Entry && !head.copy {

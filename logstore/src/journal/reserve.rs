@@ -1,10 +1,13 @@
-//! Ready files: made, zero-written and synced (or recycled) before they are needed.
+//! The reserve of ready files, which are created, zero-filled and synced (or recycled) before they are needed.
 //!
-//! What always holds: at most one job prepares files; files are used in the order of their numbers and give up
-//! their names oldest first, whatever fails (one that stayed while a younger one went would be a gap in the chain);
-//! a file has its final name only once header, content and names are synced. While a
-//! reserve file is missing and could not be made, [`Files::has_room`] says no: space is certain before anything is accepted,
-//! so the writer never meets a full disk.
+//! Invariants:
+//!
+//! - At most one job prepares files.
+//! - Files are used in order of their numbers, and are renamed or removed oldest first, even after failures. A file
+//!   that outlived a newer one would leave a gap in the chain.
+//! - A file gets its final name only after its header, contents and directory entries are synced.
+//! - [`Files::has_room`] returns false while a reserve file is missing and could not be created. Space is thus
+//!   guaranteed before anything is accepted, and the writer never encounters a full disk.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -18,12 +21,12 @@ use super::position::Position;
 use super::recovery;
 use super::state::Shared;
 
-/// Zeros are written in steps of this size, so that a node that closes need not wait for a whole file.
+/// Zeros are written in steps of this size, so that shutdown need not wait for a whole file.
 const ZERO_STEP_BYTES: usize = 256 << 10;
-/// Zeros are synced this often, so that the writer's syncs do not wait behind a long one.
+/// Zeros are synced after this many steps, so that the writer's syncs do not queue behind a long one.
 const ZERO_SYNC_STEPS: u64 = 4;
 
-/// After so many files begun without reaching the peak again it is one less.
+/// The peak is decremented after this many files have been started without reaching it again.
 const PEAK_LASTS_FILES: u32 = 32;
 
 /// The journal's files.
@@ -33,45 +36,45 @@ pub(crate) struct Files {
     pub used: BTreeMap<u32, ReadyFile>,
     /// Ready to be written, in order.
     pub ready: VecDeque<ReadyFile>,
-    /// Files nobody needs any more, oldest first.
+    /// Files that are no longer needed, oldest first.
     pub retired: VecDeque<Retired>,
-    /// Files that hold nothing live but entries that cannot be read: kept under another name, for those who repair.
+    /// Files whose only live entries are unreadable. They are kept under another name for repair.
     pub aside: Vec<Retired>,
-    /// The number of the next file to be made.
+    /// The number of the next file to be prepared.
     pub next_number: u32,
-    /// Why the last attempt to make a file failed, until one succeeds.
+    /// The error of the last attempt to prepare a file. Cleared when an attempt succeeds.
     pub failure: Option<String>,
-    /// Whether names were changed and could not be synced: that comes first.
+    /// Whether a directory change could not be synced. The sync is retried before any other step.
     pub unsynced_names: bool,
-    /// Whether a job is at work.
+    /// Whether a job is running.
     pub preparing: bool,
-    /// Whether nothing of a file's former life may be left when it is used again.
+    /// Whether recycled files must be zeroed before reuse.
     pub zeroes: bool,
-    /// The oldest life of the file that the job has in hand; 0: none.
+    /// The oldest incarnation of the file that the job is working on; 0 if none.
     pub in_hand: u32,
-    /// How many files have been in use at once lately.
+    /// The recent maximum number of files in use at once.
     pub peak: usize,
-    /// Files begun since the peak was last reached or lowered.
+    /// Files started since the peak was last reached or lowered.
     pub begun_below_peak: u32,
 }
 
-/// A file nobody needs any more, under its name still.
+/// A file that is no longer needed but has not yet been renamed or removed.
 pub(crate) struct Retired {
     number: u32,
-    /// The oldest life of it whose bytes it may hold; 0: none.
+    /// The oldest incarnation whose data may be in the file; 0 if none.
     oldest_life: u32,
     file: Arc<dyn DataFile>,
     way: Way,
 }
 
-/// Where a file goes that nobody needs any more.
+/// The disposal of a file that is no longer needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
-    /// It is used again, or removed.
+    /// It is to be recycled or removed.
     Away,
-    /// Entries in it cannot be read: it is to have another name.
+    /// It has unreadable entries and is to be set aside under another name.
     Aside,
-    /// It has that name.
+    /// It has been set aside.
     IsAside,
 }
 
@@ -85,7 +88,7 @@ impl Retired {
     }
 }
 
-/// A file that can be written at once.
+/// A file that is ready to be written.
 #[derive(Clone)]
 pub(crate) struct ReadyFile {
     pub head: FileHead,
@@ -93,12 +96,12 @@ pub(crate) struct ReadyFile {
 }
 
 impl Files {
-    /// Whether the space for further appends is certain.
+    /// Whether space for further appends is guaranteed.
     pub fn has_room(&self, reserve: usize) -> bool {
         self.failure.is_none() || self.ready.len() >= reserve
     }
 
-    /// Takes a file into use.
+    /// Marks a file as in use.
     pub fn begin(&mut self, ready: ReadyFile) {
         self.used.insert(ready.head.number, ready);
         self.begun_below_peak += 1;
@@ -109,7 +112,7 @@ impl Files {
         }
     }
 
-    /// Takes out of use all files before `needed`; of those that are `rotten` nothing is overwritten.
+    /// Retires all files before `needed`. Those listed in `rotten` (corrupt) are set aside rather than overwritten.
     pub fn retire_before(&mut self, needed: u32, rotten: &BTreeSet<u32>) {
         let needed = self.used.split_off(&needed);
         let gone = std::mem::replace(&mut self.used, needed);
@@ -118,14 +121,14 @@ impl Files {
         self.retired.extend(self.aside.extract_if(.., |aside| !rotten.contains(&aside.number)));
     }
 
-    /// Rot at a place of a file, whatever its name is by now.
+    /// A corruption error for a position, using the file's current name.
     pub fn rot_at(&self, at: Position, what: &str, affected: &str) -> Error {
         let is_aside = self.aside.iter().any(|aside| aside.number == at.file);
         let path = if is_aside { file::aside_path(at.file) } else { file::path(at.file) };
         recovery::rot_in_file(path, u64::from(at.offset), what, affected)
     }
 
-    /// The oldest file of which any byte may be left, under whichever name.
+    /// The oldest file number of which any byte may remain, under any name.
     pub fn oldest_life(&self) -> u32 {
         let used = self.used.values().map(|used| used.head.oldest_life());
         let ready = self.ready.iter().map(|ready| ready.head.remains);
@@ -134,26 +137,26 @@ impl Files {
         lives.filter(|life| *life != 0).min().unwrap_or(self.next_number)
     }
 
-    /// Whether something has to be tried again after a while: a step failed, or a file that is to be zeroed has a reader.
+    /// Whether a later retry is needed, because a step failed or a file to be zeroed still has a reader.
     pub fn wants_retry(&self, reserve: usize) -> bool {
         self.failure.is_some() || (self.zeroes && !self.preparing && !self.is_complete(reserve))
     }
 
-    /// Whether nothing is to be done.
+    /// Whether there is nothing to do.
     fn is_complete(&self, reserve: usize) -> bool {
         let clean = !self.zeroes || self.ready.iter().all(|ready| ready.head.remains == 0);
         self.ready.len() >= reserve && self.retired.is_empty() && !self.unsynced_names && clean
     }
 
-    /// Up to how many files retired ones are made ready again: shards are sealed about the same time, and the files that
-    /// they give back together are needed again before they are sealed next. Only as many as are sure to be needed, if they are to
-    /// be without a trace.
+    /// The number of ready files up to which retired files are recycled. Shards are sealed at about the same time, and
+    /// the files that they free together will be needed again before the next sealing. While files are being zeroed,
+    /// only as many are kept as are certain to be needed.
     fn ready_max(&self, reserve: usize) -> usize {
         if self.zeroes { reserve } else { reserve + reserve.max(self.peak.saturating_sub(self.used.len())) }
     }
 
-    /// What is to be done to have `reserve` files ready, and none retired: to recycle a file costs two syncs, to make
-    /// one costs writing all of it, and a start reads what is retired.
+    /// The next step towards having `reserve` files ready and none retired. Recycling a file costs two syncs, whereas
+    /// creating one means writing all of it; and retired files would be read at startup.
     fn next_step(&mut self, reserve: usize) -> Option<Step> {
         let step = self.choose_step(reserve);
         self.in_hand = match &step {
@@ -186,7 +189,7 @@ impl Files {
         }
     }
 
-    /// A ready file that holds bytes of a former life.
+    /// Takes a ready file that still holds data from a previous use.
     fn take_unclean(&mut self) -> Option<Retired> {
         let place = self.ready.iter().position(|ready| ready.head.remains != 0)?;
         let ReadyFile { head, file } = self.ready.remove(place)?;
@@ -215,7 +218,7 @@ impl Files {
     }
 }
 
-/// Starts a job that fills the reserve, unless one is at work or nothing is to be done.
+/// Starts a job that fills the reserve, unless one is running or there is nothing to do.
 pub(crate) fn top_up(shared: &Arc<Shared>) {
     {
         let mut state = shared.state.lock();
@@ -233,19 +236,19 @@ pub(crate) fn top_up(shared: &Arc<Shared>) {
     shared.options.executor.run(Box::new(move || job.run()));
 }
 
-/// Makes one file on the caller's thread; for a first start, and when the reserve is used up.
+/// Prepares one file on the caller's thread. Used on first startup and when the reserve is exhausted.
 pub(crate) fn prepare_now(shared: &Shared, number: u32) -> Result<ReadyFile> {
     create(shared, number, || Ok(()))
 }
 
-/// Ends, on whichever path, with `preparing` false: who waits for a file must not wait for a job that was
-/// dropped unrun.
+/// A job that prepares files. It clears `preparing` however it ends, so that nobody waits for a job that was dropped
+/// without running.
 struct Job {
     shared: Arc<Shared>,
     ended: bool,
 }
 
-/// One thing the job does.
+/// One step of the job.
 enum Step {
     Create { number: u32 },
     Recycle { number: u32, old: Retired },
@@ -254,10 +257,10 @@ enum Step {
     SyncNames,
 }
 
-/// A step that failed, and what has to be done about it.
+/// A failed step and the cleanup it requires.
 struct Failed {
     error: Box<Error>,
-    /// The file that was to go and still has its name.
+    /// The file that should have been renamed or removed but still has its name.
     kept: Option<Retired>,
     unsynced_names: bool,
 }
@@ -290,7 +293,7 @@ impl Job {
         let step =
             if state.running().is_ok() { state.files.next_step(self.shared.options.reserve_files) } else { None };
         if step.is_none() {
-            // Under the same lock as the look: a request that comes after it starts another job.
+            // Under the same lock as the check, so that any later request starts another job.
             state.files.preparing = false;
             self.ended = true;
             self.shared.files_changed.notify_all();
@@ -338,7 +341,8 @@ fn remove(shared: &Shared, old: Retired) -> std::result::Result<(), Failed> {
     sync_names(shared)
 }
 
-/// Gives the file the name of one that is kept. It is noted before the name is synced: whichever a crash leaves, it is found.
+/// Renames the file to its set-aside name. It is recorded before the directory is synced; after a crash it is found
+/// under either name.
 fn set_aside(shared: &Shared, old: Retired) -> std::result::Result<(), Failed> {
     let (number, oldest_life, to) = (old.number, old.oldest_life, file::aside_path(old.number));
     let file = give_up_name(old, "rename", |path| shared.disk.rename(path, &to))?;
@@ -347,7 +351,7 @@ fn set_aside(shared: &Shared, old: Retired) -> std::result::Result<(), Failed> {
     sync_names(shared)
 }
 
-/// The names first, durably: a file that is found under its old name still has its old content.
+/// Recycles a file. The rename is made durable first, so a file found under its old name still has its old contents.
 fn recycle(shared: &Shared, number: u32, old: Retired) -> std::result::Result<ReadyFile, Failed> {
     let to = file::preparing_path(number);
     let (oldest_life, zeroes) = (old.oldest_life, shared.state.lock().files.zeroes);
@@ -361,7 +365,8 @@ fn recycle(shared: &Shared, number: u32, old: Retired) -> std::result::Result<Re
     made.inspect_err(|_| remove_draft(shared, number))
 }
 
-/// After an error the file is kept, to be tried again before a younger one goes; unless it has no name any more.
+/// Renames or removes a retired file. On error the file is kept, so that it is retried before any newer file, unless it
+/// no longer exists.
 fn give_up_name(
     old: Retired,
     operation: &'static str,
@@ -382,12 +387,12 @@ fn sync_names(shared: &Shared) -> std::result::Result<(), Failed> {
     synced.map_err(|error| Failed { unsynced_names: true, ..error.into() })
 }
 
-/// Best effort: what is left of a file that could not be finished is removed at the next start.
+/// Best effort: the remains of an unfinished file are also removed at the next startup.
 fn remove_draft(shared: &Shared, number: u32) {
     let _ = shared.disk.remove(&file::preparing_path(number));
 }
 
-/// Makes a file of zeros; ends early once `go_on` says so.
+/// Creates a zero-filled file. Stops early if `go_on` returns an error.
 fn create(shared: &Shared, number: u32, go_on: impl Fn() -> io::Result<()>) -> Result<ReadyFile> {
     let path = file::preparing_path(number);
     let file = shared.disk.create(&path).context("create", &path)?;
@@ -414,7 +419,7 @@ fn write_zeros(shared: &Shared, file: &dyn DataFile, path: &str, go_on: impl Fn(
     Ok(())
 }
 
-/// Writes the header, syncs, gives the final name.
+/// Writes the header, syncs, and renames the file to its final name.
 fn finish(shared: &Shared, number: u32, file: Arc<dyn DataFile>, remains: u32) -> Result<ReadyFile> {
     let (from, to) = (file::preparing_path(number), file::path(number));
     let salt = file::salt(shared.options.salt_seed, number);
@@ -426,7 +431,7 @@ fn finish(shared: &Shared, number: u32, file: Arc<dyn DataFile>, remains: u32) -
     Ok(ReadyFile { head, file })
 }
 
-/// Removes what an interrupted preparation left.
+/// Removes the leftovers of an interrupted preparation.
 pub(crate) fn remove_leftovers(disk: &dyn Disk, paths: &[String]) -> Result<()> {
     for path in paths {
         disk.remove(path).context("remove", path)?;

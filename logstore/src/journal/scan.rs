@@ -7,7 +7,7 @@ use super::block::{BLOCK_HEAD, BlockHead};
 use super::file::{self, FileHead};
 use super::position::{ALIGN, Position};
 
-/// Read at once. Blocks are smaller as a rule.
+/// The size of one read. Blocks are normally smaller.
 const CHUNK_BYTES: usize = 4 << 20;
 
 /// A file being read, and the window of it that is in memory.
@@ -18,15 +18,15 @@ pub(crate) struct Scan<'a> {
     window: Vec<u8>,
     /// Where the window begins in the file.
     start: u64,
-    /// Bytes of the window that the file has.
+    /// The number of valid bytes in the window.
     filled: usize,
 }
 
-/// What begins at an offset.
+/// The result of reading at an offset.
 pub(crate) enum Found<'a> {
     /// A block that verifies, and its frames.
     Block(BlockHead, &'a [u8]),
-    /// A header that verifies before frames that do not, as far as the file has them.
+    /// A valid header followed by a body that does not verify, with as much of the body as the file contains.
     BadBody(BlockHead, &'a [u8]),
     /// Neither.
     Nothing,
@@ -37,7 +37,7 @@ impl<'a> Scan<'a> {
         Scan { head, file, path: file::path(head.number), window: Vec::new(), start: 0, filled: 0 }
     }
 
-    /// What begins at `offset`.
+    /// Reads the block at `offset`.
     pub fn at(&mut self, offset: u64) -> Result<Found<'_>> {
         let Some(head) = self.head_at(offset)? else { return Ok(Found::Nothing) };
         let bytes = self.bytes(offset, head.len as usize)?;
@@ -45,7 +45,7 @@ impl<'a> Scan<'a> {
         Ok(if head.verifies(body) { Found::Block(head, body) } else { Found::BadBody(head, body) })
     }
 
-    /// The first block header of this life of the file in `from..upto`.
+    /// The first block header of this file incarnation in `from..upto`.
     pub fn next_head(&mut self, from: u64, upto: u64) -> Result<Option<BlockHead>> {
         let mut offset = from;
         while offset < upto.min(self.head.file_bytes) {
@@ -65,7 +65,7 @@ impl<'a> Scan<'a> {
         Ok(BlockHead::decode(bytes, position, salt, room))
     }
 
-    /// `len` bytes at `offset`; fewer if the file ends before.
+    /// `len` bytes at `offset`, or fewer at the end of the file.
     fn bytes(&mut self, offset: u64, len: usize) -> Result<&[u8]> {
         let inside = offset >= self.start && offset + len as u64 <= self.start + self.filled as u64;
         if !inside {

@@ -1,13 +1,13 @@
-//! What the journal keeps for a shard: its entries, its vote, and where its log begins and ends.
+//! The journal's data for one shard: its entries, its vote, and the bounds of its log.
 
 use bytes::Bytes;
 
 use crate::id::{LogId, LogIndex};
 
-/// What a journal entry holds.
+/// The type of a journal entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntryKind {
-    /// Nothing: a new leader's first entry.
+    /// An empty entry, which a new leader writes first.
     Blank,
     /// A batch of commands.
     Normal,
@@ -20,7 +20,7 @@ pub enum EntryKind {
 pub struct Entry {
     /// Term, leader, index.
     pub id: LogId,
-    /// What the payload is.
+    /// The type of the payload.
     pub kind: EntryKind,
     /// Opaque to logstore.
     pub payload: Bytes,
@@ -31,11 +31,11 @@ pub struct Entry {
 pub struct Vote(pub Bytes);
 
 impl Vote {
-    /// The largest vote that is kept.
+    /// The maximum size of a vote.
     pub const BYTES_MAX: usize = 64;
 }
 
-/// Where a shard's log begins and ends, and what its replica has promised.
+/// The bounds of a shard's log, and its replica's vote.
 #[derive(Clone, Debug, Default)]
 pub struct ShardLog {
     /// The last vote saved.

@@ -1,8 +1,10 @@
-//! What the journal's handles and its writer share, under one lock.
+//! The state shared by the journal's handles and its writer, under one lock.
 //!
-//! What always holds: a shard's state is what has been *accepted* (queued included), so that an entry is
-//! readable the moment `append` returns; what is *durable* of it is what has a place in the index. The lock is
-//! held for moves in memory only, never across a read, a write or a completion.
+//! Invariants:
+//!
+//! - A shard's state reflects everything *accepted*, including queued operations, so an entry is readable as soon as
+//!   `append` returns. The *durable* entries are those that have a position in the index.
+//! - The lock is held only for in-memory operations, never across a read, a write or a completion.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -29,17 +31,17 @@ use super::{Entry, JournalOptions, ShardLog, Vote};
 pub(crate) struct Shared {
     pub disk: Arc<dyn Disk>,
     pub options: JournalOptions,
-    /// What all files of this journal say they belong to.
+    /// The journal id, stored in the header of each file.
     pub journal: u64,
     pub state: Mutex<State>,
     /// Wakes the writer.
     pub work: Bell,
-    /// Wakes who waits for a file to be ready, or for a preparing job to end.
+    /// Wakes threads that wait for a file to be ready or for a preparation job to end.
     pub files_changed: Condvar,
     pub on_fatal: Box<dyn Fn(&Error) + Send + Sync>,
 }
 
-/// What the lock protects.
+/// The state protected by the lock.
 pub(crate) struct State {
     pub shards: HashMap<ShardId, ShardState>,
     pub queue: Queue,
@@ -48,11 +50,11 @@ pub(crate) struct State {
     pub copies: CopyForward,
     /// Shards whose committed id is not written yet.
     pub uncommitted: Vec<ShardId>,
-    /// Another file is to be begun.
+    /// Whether a switch to a new file has been requested.
     pub next_file: bool,
-    /// Why nothing is accepted any more.
+    /// The reason the journal has stopped accepting operations.
     pub stopped: Option<String>,
-    /// The writer is to finish what is queued and end.
+    /// Whether the writer should drain the queue and exit.
     pub closing: bool,
 }
 
@@ -66,14 +68,14 @@ pub(crate) struct ShardState {
     pub purged: Option<LogId>,
     pub last: Option<LogId>,
     pub index: EntryIndex,
-    /// Entries that cannot be read any more, and where they were.
+    /// Unreadable entries and their positions.
     pub lost: BTreeMap<LogIndex, Position>,
     /// How many truncations it has seen since start.
     pub round: u32,
 }
 
 impl State {
-    /// What recovery found of shards and files; blocks hold so many bytes of frames at most.
+    /// Creates the state from the recovered shards and files. A block holds at most `block_bytes_max` bytes of frames.
     pub fn new(shards: HashMap<ShardId, ShardState>, files: Files, block_bytes_max: usize) -> State {
         State {
             shards,
@@ -88,7 +90,7 @@ impl State {
         }
     }
 
-    /// Takes entries into the index; gives the shard's round. Nothing has changed after an error.
+    /// Adds entries to the index and returns the shard's round (its truncation count). On error nothing is changed.
     pub fn accept(&mut self, shard: ShardId, entries: &[Entry], frame_bytes_max: usize) -> io::Result<u32> {
         self.running()?;
         let state = self.shards.entry(shard).or_default();
@@ -101,7 +103,7 @@ impl State {
         Ok(state.round)
     }
 
-    /// Takes out of the cache what is beyond its bound and synced: to be dropped where no lock is held.
+    /// Evicts synced entries while the cache exceeds `bytes_max`. Drop the result after releasing the lock.
     #[must_use]
     pub fn evict(&mut self, bytes_max: usize) -> Vec<Entry> {
         let State { cache, shards, .. } = self;
@@ -111,7 +113,7 @@ impl State {
         evicted
     }
 
-    /// Forgets entries after `last`.
+    /// Removes the entries after `last`.
     pub fn truncate_after(&mut self, shard: ShardId, last: Option<LogId>) {
         let state = self.shards.entry(shard).or_default();
         let from = last.map_or(LogIndex(0), |last| last.index.next());
@@ -124,7 +126,7 @@ impl State {
         self.cache.truncate_from(shard, from);
     }
 
-    /// Forgets entries up to and including `upto`, which may lie beyond the last one.
+    /// Removes the entries up to and including `upto`, which may be beyond the last entry.
     pub fn purge_upto(&mut self, shard: ShardId, upto: LogId) {
         let state = self.shards.entry(shard).or_default();
         if state.purged.is_none_or(|purged| purged.index < upto.index) {
@@ -138,9 +140,9 @@ impl State {
         self.cache.purge_upto(shard, upto.index);
     }
 
-    /// Takes files before `active` out of use, as far as no entry in them is live and can be read.
+    /// Retires the files before `active`, up to the first that holds a live, readable entry.
     pub fn retire(&mut self, active: u32) {
-        // What ends the life of entries must be on the disk before they are not.
+        // A truncation or purge must be on disk before the entries that it removes are discarded.
         if !self.queue.forgets() {
             let needed = self.shards.values().filter_map(|shard| shard.index.oldest_file()).min();
             let rotten = self.shards.values().flat_map(|shard| shard.lost.values()).map(|at| at.file).collect();
@@ -148,7 +150,7 @@ impl State {
         }
     }
 
-    /// Notes that these entries cannot be read any more; gives those of them that are live.
+    /// Marks these entries as unreadable. Returns the errors of those that are still live.
     pub fn lose(&mut self, shard: ShardId, entries: Vec<(LogIndex, Position, Error)>) -> Vec<Error> {
         let Some(state) = self.shards.get_mut(&shard) else { return Vec::new() };
         let mut lost = Vec::new();
@@ -161,14 +163,14 @@ impl State {
         lost
     }
 
-    /// Why an entry cannot be read, if it is lost.
+    /// The error for an entry that is marked as unreadable.
     pub fn lost(&self, shard: ShardId, index: LogIndex) -> Option<Error> {
         let at = *self.shards.get(&shard)?.lost.get(&index)?;
         let affected = format!("shard {shard} entry {index}");
         Some(self.files.rot_at(at, "an entry that was durable cannot be read any more", &affected))
     }
 
-    /// An error once nothing is accepted any more.
+    /// Returns an error if the journal has stopped or is closing.
     pub fn running(&self) -> io::Result<()> {
         match &self.stopped {
             Some(reason) => Err(io::Error::other(format!("the journal has stopped: {reason}"))),
@@ -185,7 +187,7 @@ impl State {
 }
 
 impl ShardState {
-    /// What a replica is told of its log; the committed id never beyond the last entry.
+    /// The log state reported to the replica. The committed id is capped at the last entry.
     pub fn log(&self) -> ShardLog {
         let committed = self.committed.map(|committed| match self.last {
             Some(last) if last.index < committed.index => Some(last),

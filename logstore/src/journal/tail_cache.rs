@@ -1,8 +1,11 @@
-//! The newest entries of every shard, in memory.
+//! The tail cache: the newest entries of every shard, in memory.
 //!
-//! What always holds: the entries cached of a shard are the last ones of its log, without a hole; an entry
-//! that is not synced yet is always cached. The cache is bounded in bytes, all shards together; it exceeds
-//! the bound only by what the writer has not synced, which the queue's bound limits.
+//! Invariants:
+//!
+//! - A shard's cached entries are a contiguous suffix of its log.
+//! - An entry that is not yet synced is always cached.
+//! - The cache has one byte limit for all shards. Only unsynced entries can exceed it, and those are bounded by the
+//!   queue limit.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -17,7 +20,7 @@ use super::Entry;
 #[derive(Default)]
 pub(crate) struct TailCache {
     shards: HashMap<ShardId, VecDeque<Entry>>,
-    /// The appends still cached, oldest first: whose entries go when room is needed.
+    /// The appends still cached, oldest first. This is the eviction order.
     order: VecDeque<Append>,
     entries: usize,
     bytes: usize,
@@ -28,7 +31,7 @@ pub(crate) struct TailCache {
 /// A queue with this capacity or less is never shrunk.
 const SPARE_ENTRIES: usize = 256;
 
-/// So many appends whose entries are gone are remembered at least, so that forgetting them costs little each.
+/// The minimum number of stale appends tolerated in `order`, which amortizes the cost of removing them.
 const GONE_APPENDS_MIN: usize = 64;
 
 struct Append {
@@ -37,7 +40,7 @@ struct Append {
 }
 
 impl TailCache {
-    /// Adds the entries of one append; they follow the shard's last one.
+    /// Adds the entries of one append, which must follow the shard's last entry.
     pub fn push(&mut self, shard: ShardId, entries: Vec<Entry>) {
         let Some(last) = entries.last() else { return };
         let tail = self.shards.entry(shard).or_default();
@@ -51,7 +54,7 @@ impl TailCache {
         }
     }
 
-    /// Leaves one append at most for each entry: those whose entries were purged or truncated go.
+    /// Removes the appends whose entries were purged or truncated, leaving at most one append per entry.
     fn forget_gone_appends(&mut self) {
         let (shards, mut covered) = (&self.shards, HashMap::<ShardId, LogIndex>::new());
         self.order.retain(|append| {
@@ -67,8 +70,8 @@ impl TailCache {
         });
     }
 
-    /// The entries of `range` from its first on, up to about `bytes_max`, at least one. `None` if the first
-    /// is not here.
+    /// The entries from the start of `range`, up to about `bytes_max` (at least one). Returns `None` if the first is
+    /// not cached.
     pub fn get(&self, shard: ShardId, range: Range<LogIndex>, bytes_max: usize) -> Option<Vec<Entry>> {
         let tail = self.shards.get(&shard)?;
         let skip = range.start.0.checked_sub(tail.front()?.id.index.0)?;
@@ -86,19 +89,19 @@ impl TailCache {
         (!entries.is_empty()).then_some(entries)
     }
 
-    /// One entry, if it is here.
+    /// One entry, if it is cached.
     pub fn at(&self, shard: ShardId, index: LogIndex) -> Option<Entry> {
         let tail = self.shards.get(&shard)?;
         let place = index.0.checked_sub(tail.front()?.id.index.0)?;
         tail.get(usize::try_from(place).ok()?).cloned()
     }
 
-    /// The first index cached of a shard.
+    /// The first cached index of a shard.
     pub fn first(&self, shard: ShardId) -> Option<LogIndex> {
         self.shards.get(&shard)?.front().map(|entry| entry.id.index)
     }
 
-    /// Forgets a shard's entries from `index` on.
+    /// Removes a shard's entries from `index` on.
     pub fn truncate_from(&mut self, shard: ShardId, index: LogIndex) {
         let Some(tail) = self.shards.get_mut(&shard) else { return };
         while tail.back().is_some_and(|entry| entry.id.index >= index) {
@@ -107,7 +110,7 @@ impl TailCache {
         }
     }
 
-    /// Forgets a shard's entries up to and including `index`.
+    /// Removes a shard's entries up to and including `index`.
     pub fn purge_upto(&mut self, shard: ShardId, index: LogIndex) {
         let Some(tail) = self.shards.get_mut(&shard) else { return };
         while tail.front().is_some_and(|entry| entry.id.index <= index) {
@@ -130,8 +133,8 @@ impl TailCache {
         self.shards.values_mut().for_each(shrink);
     }
 
-    /// Takes out the oldest appends until at most `bytes_max` are left, or one comes that is not synced. The
-    /// caller drops them where no lock is held.
+    /// Evicts the oldest appends into `out` until at most `bytes_max` bytes remain or an unsynced entry is reached. The
+    /// caller drops them after releasing the lock.
     pub fn evict(&mut self, bytes_max: usize, synced: impl Fn(ShardId, LogIndex) -> bool, out: &mut Vec<Entry>) {
         while self.bytes > bytes_max {
             let Some(oldest) = self.order.front() else { return };
@@ -156,7 +159,7 @@ fn shrink<T>(queue: &mut VecDeque<T>) {
     }
 }
 
-/// What an entry costs in memory.
+/// The memory cost of an entry.
 fn weight(entry: &Entry) -> usize {
     size_of::<Entry>() + entry.payload.len()
 }

@@ -1,6 +1,6 @@
-//! Entries outside of a journal, on their way to another one.
+//! The wire format of entries sent from one journal to another.
 //!
-//! What always holds: they are the frames that the journal writes, and a frame is taken only if its CRC says that it is whole.
+//! Entries are sent as the same frames that the journal writes, and a frame is accepted only if its CRC matches.
 
 use bytes::{Bytes, BytesMut};
 
@@ -14,12 +14,13 @@ impl Entry {
         frame_len(self.payload.len())
     }
 
-    /// Adds its frame.
+    /// Appends its frame to `out`.
     pub fn put_frame(&self, shard: ShardId, out: &mut BytesMut) {
         encode(out, &FrameHead::entry(shard, self.id, self.kind, self.payload.len()), &self.payload);
     }
 
-    /// Takes the frame that `bytes` begin with, if it is a whole one of an entry of the shard; the payload is a slice of it.
+    /// Consumes the frame at the start of `bytes`, if it is a complete, valid entry frame of `shard`. The payload is a
+    /// slice of `bytes`.
     pub fn take_frame(shard: ShardId, bytes: &mut Bytes) -> Option<Entry> {
         let (head, payload) = FrameHead::decode_verified(bytes).ok()?;
         let kind = head.entry_kind().filter(|_| head.kind == FrameKind::Entry && head.shard == shard && !head.copy)?;

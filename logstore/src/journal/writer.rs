@@ -1,13 +1,17 @@
-//! The one who writes: group commit, in steps.
+//! The journal writer: group commit, performed in steps.
 //!
-//! What always holds: at most one block is not synced; nobody is told "done" before the sync that covers his
-//! frames has returned; after a failed write or sync nothing is written any more and nobody is told "done".
+//! Invariants:
 //!
-//! What arrives during a sync is the next block: there is no timer in the path of an append. When nothing is
-//! queued an empty proof block follows, which states that the block before it was synced; it is synced after a
-//! moment of idleness, and the next block overwrites it.
+//! - At most one block is unsynced.
+//! - An operation is acknowledged only after the sync that covers its frames has returned.
+//! - After a failed write or sync, nothing more is written or acknowledged.
 //!
-//! A step never waits for work and asks no clock: `driver` says who steps, and how it waits in between.
+//! Operations that arrive during a sync form the next block, so there is no timer on the append path. When the queue is
+//! empty, the writer adds an empty proof block, which records that the previous block was synced. The proof block is
+//! synced after a short idle period, and the next block overwrites it.
+//!
+//! A step never waits for work and never reads the clock. `driver` determines who steps the writer and how it waits
+//! between steps.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,49 +33,49 @@ use super::position::{ALIGN, Position};
 use super::reserve::{self, ReadyFile};
 use super::state::{Shared, State};
 
-/// Writes the queue's work to the active file.
+/// Writes queued operations to the active file.
 pub(crate) struct Writer {
     shared: Arc<Shared>,
     active: ReadyFile,
-    /// Where the next block goes: everything before it is synced.
+    /// The offset for the next block. Everything before it is synced.
     tail: u32,
     proof: Proof,
-    /// What the frames written so far say of each shard.
+    /// The state of each shard according to the frames written so far.
     checkpoint: Checkpoint,
-    /// What is being written.
+    /// The batch being written.
     batch: Batch,
-    /// Committed ids that go with the batch.
+    /// Committed ids written with the batch.
     committed: Vec<(ShardId, Option<LogId>)>,
-    /// Entries that are written again with the batch, and where their frames begin in the block.
+    /// Entries copied forward with the batch, and the offsets of their frames in the block.
     copies: Vec<Copy>,
     copy_starts: Vec<u32>,
     /// The block that is written and not synced.
     unsynced: Option<Unsynced>,
-    /// A bit for each of the last eight blocks: whether several shared it.
+    /// One bit for each of the last eight blocks, set if the block held more than one operation.
     had_company: u8,
 }
 
-/// Where a block is that is not synced, and its bytes.
+/// The position and size of an unsynced block.
 #[derive(Clone, Copy)]
 struct Unsynced {
     at: Position,
     bytes: u32,
 }
 
-/// What is to happen before the writer's next step.
+/// The action required before the writer's next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriterNext {
-    /// Nothing: there is more to do.
+    /// None: step again, as there is more to do.
     Step,
-    /// Nothing either; the next step syncs what this one wrote. Somebody who simulates lets pass here what a sync takes.
+    /// None: the next step syncs what this one wrote. A simulation lets the duration of a sync pass here.
     Sync,
-    /// Until there is work; if a time is named, an idle step follows when it has passed without any.
+    /// Wait for work. If a duration is given and passes without any, run an idle step.
     Wait(Option<Duration>),
     /// The journal is closed and everything is synced, or it has failed.
     Ended,
 }
 
-/// How far the last acknowledged block is proven.
+/// The state of the proof block for the last acknowledged block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Proof {
     Missing,
@@ -79,22 +83,22 @@ enum Proof {
     Synced,
 }
 
-/// What the writer does next.
+/// The writer's next action.
 #[derive(Clone, Copy)]
 enum Step {
     Commit,
     WriteProof,
     SyncProof,
-    /// Nobody has asked for anything for a while.
+    /// No operation has arrived for a while.
     Idle,
     NextFile,
-    /// Nothing, until there is work; if there is a limit, until that has passed.
+    /// Wait for work, or until the time limit if there is one.
     Wait(Option<Duration>),
     Close,
 }
 
 impl Writer {
-    /// A writer that goes on at `tail` of `active`; what is before it is synced and proven.
+    /// A writer that continues at offset `tail` of `active`. Everything before that offset is synced and proven.
     pub fn new(shared: Arc<Shared>, active: ReadyFile, tail: u32, checkpoint: Checkpoint) -> Writer {
         Writer {
             shared,
@@ -111,11 +115,11 @@ impl Writer {
         }
     }
 
-    /// Makes durable, and proves, what recovery found: it may have been read from the page cache of a process
-    /// that died before its sync, or whose sync failed.
+    /// Makes the recovered data durable and writes a proof block for it. Recovery may have read data that is only in
+    /// the page cache, left by a process that died before its sync or whose sync failed.
     ///
-    /// After a failed sync the kernel holds pages that are not on the disk for clean, and another sync would write
-    /// nothing: so the last block is written again, as it was read. All before it were synced before it was written.
+    /// After a failed sync the kernel marks the unwritten pages as clean, so another sync would write nothing. The last
+    /// block is therefore rewritten exactly as it was read. All earlier blocks were synced before it was written.
     pub fn prove_recovered(&mut self, last_block: u32) -> Result<()> {
         self.write_again(last_block)?;
         sync(&self.active)?;
@@ -123,12 +127,12 @@ impl Writer {
         self.sync_proof()
     }
 
-    /// Takes files out of use that were not, or not yet, when the journal stopped.
+    /// Retires the unneeded files that had not yet been retired when the journal stopped.
     pub fn retire_recovered(&self) {
         self.shared.state.lock().retire(self.active.head.number);
     }
 
-    /// Writes the active file from an offset to its end as it is read.
+    /// Reads the active file from offset `from` to the tail and writes the same bytes back.
     fn write_again(&self, from: u32) -> Result<()> {
         let mut bytes = vec![0; (self.tail - from) as usize];
         let path = file::path(self.active.head.number);
@@ -136,7 +140,7 @@ impl Writer {
         write(&self.active, &bytes[..read], from, Parts::all(Part::JournalBlocks))
     }
 
-    /// One step. `is_idle`: the time that the step before named has passed without work.
+    /// Performs one step. `is_idle` means that the time returned by the previous step has passed without work.
     pub fn step(&mut self, is_idle: bool) -> Result<WriterNext> {
         if let Some(unsynced) = self.unsynced {
             return self.sync_block(unsynced);
@@ -146,7 +150,7 @@ impl Writer {
         self.go(step)
     }
 
-    /// One step; waits before it, as a thread does, until there is one.
+    /// Performs one step, blocking the thread until there is one.
     pub fn step_or_wait(&mut self) -> Result<WriterNext> {
         if let Some(unsynced) = self.unsynced {
             return self.sync_block(unsynced);
@@ -156,8 +160,9 @@ impl Writer {
         self.go(step)
     }
 
-    /// Before it writes anything, whoever is about to append may: a sync costs as much for one frame as for many. Not while most blocks
-    /// have one frame: nobody is about to then, and the core would go to some work in the background, for a whole slice.
+    /// Waits for the next step. Before writing, yields so that threads about to append can do so: a sync costs as much
+    /// for one frame as for many. It does not yield while most blocks have a single frame, because then no append is
+    /// imminent and background work would take the core for a whole time slice.
     fn wait_for_step(&mut self, shared: &Shared, mut state: MutexGuard<'_, State>) -> Step {
         let mut is_idle = false;
         loop {
@@ -185,7 +190,7 @@ impl Writer {
         Ok(if self.unsynced.is_some() { WriterNext::Sync } else { WriterNext::Step })
     }
 
-    /// What there is to do; fills `batch` and `committed` if that is a commit.
+    /// Chooses the next step. For a commit, also fills `batch` and `committed`.
     fn choose(&mut self, state: &mut State, is_idle: bool) -> Step {
         let options = &self.shared.options;
         if state.next_file && !state.files.ready.is_empty() {
@@ -217,7 +222,7 @@ impl Writer {
         Step::Commit
     }
 
-    /// What is left to do when the journal is closed and nothing is queued.
+    /// Chooses the next step when the journal is closing and the queue is empty.
     fn choose_last(&mut self, state: &mut State) -> Step {
         self.take(state);
         match self.proof {
@@ -239,7 +244,7 @@ impl Writer {
         }
     }
 
-    /// Writes one group commit, with at least `share` bytes of copies if there are any; the next step syncs it.
+    /// Writes one group commit, with a copy-forward budget of at least `share` bytes. The next step syncs it.
     fn write_block(&mut self, share: usize) -> Result<()> {
         for (shard, committed) in &self.committed {
             self.batch.block.add(&FrameHead::mark(FrameKind::Committed, *shard, *committed), &[]);
@@ -257,7 +262,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Syncs what the step before wrote, and tells who waits for it.
+    /// Syncs the block written by the previous step and notifies its waiters.
     fn sync_block(&mut self, Unsynced { at, bytes }: Unsynced) -> Result<WriterNext> {
         sync(&self.active)?;
         self.unsynced = None;
@@ -275,7 +280,7 @@ impl Writer {
         Ok(WriterNext::Step)
     }
 
-    /// Begins another file, so that this one can go.
+    /// Switches to a new file, so that the current one can be retired.
     fn leave_file(&mut self) -> Result<()> {
         self.begin_next_file()?;
         self.shared.state.lock().retire(self.active.head.number);
@@ -295,8 +300,8 @@ impl Writer {
         }
     }
 
-    /// Whether a copy is there and has room. Copies alone begin a file only if the reserve is whole: it is for what has been
-    /// accepted.
+    /// Whether a copy is pending and there is room for it. A new file is started for copies alone only if the reserve
+    /// is full, because the reserve is meant for accepted operations.
     fn make_room_for_copy(&mut self) -> Result<bool> {
         let room = (self.active.head.file_bytes - u64::from(self.tail)) as usize;
         let (next, ready) = {
@@ -314,7 +319,7 @@ impl Writer {
         }
     }
 
-    /// Fills what the block leaves of its file with copies, up to the block's share.
+    /// Adds copies to the block, limited by its share and by the space left in the file.
     fn add_copies(&mut self, share: usize) {
         let room = (self.active.head.file_bytes - u64::from(self.tail)) as usize - self.batch.block.len();
         {
@@ -328,7 +333,7 @@ impl Writer {
         }
     }
 
-    /// Goes to the next file if the block does not fit this one.
+    /// Switches to the next file if the block does not fit in this one.
     fn make_room(&mut self) -> Result<()> {
         if self.fits() {
             return Ok(());
@@ -354,7 +359,7 @@ impl Writer {
         u64::from(self.tail) + self.batch.block.stride() <= self.active.head.file_bytes
     }
 
-    /// The next ready file; made here and now if the reserve is used up.
+    /// The next ready file. It is prepared synchronously if the reserve is exhausted.
     fn next_file(&self) -> Result<ReadyFile> {
         let mut state = self.shared.state.lock();
         loop {
@@ -366,13 +371,13 @@ impl Writer {
             }
             self.shared.files_changed.wait(&mut state);
         }
-        // No job is at work: a full reserve was used up while the executor had no time.
+        // No job is running: the whole reserve was used up while the executor was busy.
         let number = reserve::take_number(&mut state.files);
         drop(state);
         reserve::prepare_now(&self.shared, number)
     }
 
-    /// Carries what the block says over to the next checkpoint.
+    /// Records the block's operations for the next checkpoint.
     fn note_written(&mut self) {
         for work in &self.batch.works {
             self.checkpoint.note(work);
@@ -382,8 +387,8 @@ impl Writer {
         }
     }
 
-    /// States where the synced entries are, then tells everybody. Says whether files may have become free, and
-    /// whether entries are to be copied.
+    /// Records the positions of the synced entries, then notifies the waiters. Returns whether files may have become
+    /// free, and whether there are entries to copy.
     fn publish(&mut self, block: Position) -> (bool, bool) {
         let mut bytes = 0;
         let mut forgot = !self.copies.is_empty();
@@ -428,7 +433,7 @@ impl Writer {
         Ok(())
     }
 
-    /// The end: whoever waits is told so, and nothing is accepted from here on.
+    /// Fails all waiters and stops the journal. Nothing is accepted from now on.
     pub fn fail(&mut self, error: &Error) {
         let mut waiting = std::mem::take(&mut self.batch.works);
         {
@@ -444,8 +449,8 @@ impl Writer {
     }
 }
 
-/// Begins a file with its checkpoint block, synced; gives where the next block goes. `before` is where the
-/// file before it ends.
+/// Writes and syncs the checkpoint block at the start of a file, and returns the offset for the next block. `before` is
+/// the end of the previous file.
 pub(crate) fn begin_file(ready: &ReadyFile, before: Position, checkpoint: &Checkpoint) -> Result<u32> {
     let FileHead { salt, number, .. } = ready.head;
     let mut block = checkpoint.block();
@@ -456,7 +461,7 @@ pub(crate) fn begin_file(ready: &ReadyFile, before: Position, checkpoint: &Check
     Ok(at.offset + bytes.len() as u32)
 }
 
-/// The bug that is planted: whoever waits is told before anything is written, and some time passes in between.
+/// The injected bug: waiters are acknowledged before anything is written, and the write is then delayed.
 #[cfg(feature = "plants")]
 fn acknowledge_before_sync(works: &mut [Work]) {
     // Longer than it takes several nodes to agree and a client to hear of it, also in a debug build.
@@ -487,7 +492,7 @@ fn settle_copy(state: &mut State, copy: &Copy, to: Position) {
     }
 }
 
-/// States where the entries of a synced work are; `frames` are theirs.
+/// Records the positions of the entries of a synced operation, whose frames are `frames`.
 fn settle(state: &mut State, work: &Work, frames: &[u8], block: Position) {
     let What::Append { first, round, .. } = work.what else { return };
     let Some(shard) = state.shards.get_mut(&work.shard) else { return };

@@ -1,7 +1,8 @@
-//! The heads table that a merge carries on.
+//! The heads table that a merge carries forward.
 //!
-//! What always holds: it is the newest table among the inputs, or else the newest before them overlaid with the directories in
-//! between, so that with the merge's own conversations it names every conversation up to its last seal.
+//! It is the newest table among the inputs or, if they have none, the newest earlier table overlaid with the
+//! directories of the segments in between. Together with the merge's own conversations, it therefore lists every
+//! conversation up to the merge's last seal.
 
 use super::newest::{Newest, Source};
 use crate::Result;

@@ -1,7 +1,12 @@
-//! Makes one segment of several: chosen by a pure plan, done elsewhere.
+//! Segment merging (compaction). A pure planning step chooses the segments, and a separate step merges them.
 //!
-//! What always holds: a plan is a function of the manifest, the policy and the rules, so that every replica of a shard merges the
-//! same; inputs are consecutive; what comes out is what the inputs hold together, less what the rules drop; seq_ids never change.
+//! Invariants:
+//!
+//! - A plan is a function of the manifest, the policy and the drop rules, so every replica of a shard performs the same
+//!   merges.
+//! - The inputs are consecutive.
+//! - The output holds everything in the inputs except what the rules drop.
+//! - seq_ids never change.
 
 mod heads;
 mod newest;

@@ -1,7 +1,7 @@
-//! Several sorted sources as one: of what has the same key, that of the newest source.
+//! A k-way merge of sorted sources in which the newest source wins for each key.
 //!
-//! What always holds: sources are sorted and name a key once each; one row of each is in memory; after an error nothing
-//! more comes.
+//! Invariants: each source is sorted and has no duplicate keys. One row per source is in memory. The iteration ends
+//! after an error.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -11,11 +11,11 @@ use crate::Result;
 /// A source of rows.
 pub(crate) type Source<'a, T> = Box<dyn Iterator<Item = Result<T>> + 'a>;
 
-/// Merges sources, the oldest first, by a key.
+/// Merges sources by key. The sources are given oldest first.
 pub(crate) struct Newest<'a, T, K> {
     sources: Vec<(Option<T>, Source<'a, T>)>,
     key: fn(&T) -> K,
-    /// The key of each source's next row: the lowest on top, of equal ones that of the newest source.
+    /// The key of each source's next row. The lowest key is on top; ties go to the newest source.
     turns: BinaryHeap<(Reverse<K>, usize)>,
 }
 

@@ -1,7 +1,7 @@
-//! Which segments become one, and how: a value that can be printed, replicated and compared.
+//! Merge planning. A plan says which segments are merged and how, and can be printed, replicated and compared.
 //!
-//! What always holds: choosing looks at the manifest and the policy alone; the oldest run of segments that is long enough is
-//! taken, so that merges proceed from old to new and no segment waits for ever.
+//! Invariants: the choice depends only on the manifest and the policy. The oldest sufficiently long run of segments is
+//! chosen, so merges proceed from old to new and no segment waits forever.
 
 use std::fmt;
 use std::ops::{Range, RangeInclusive};
@@ -11,20 +11,21 @@ use crate::id::{LogIndex, SegmentOrdinal, ShardId};
 use crate::manifest::Manifest;
 use crate::segment::{Level, SegmentId, SegmentInfo, Span};
 
-/// When a merge is worth its writing.
+/// The thresholds at which a merge is worth its write cost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MergePolicy {
-    /// So many consecutive seals make a level 1.
+    /// The minimum number of consecutive seals that are merged into a level 1 segment.
     pub seals_min: usize,
-    /// No more seals than this in one merge.
+    /// The maximum number of seals in one merge.
     pub seals_max: usize,
-    /// So many consecutive merges of one level make one of the next.
+    /// The number of consecutive merged segments of one level that are merged into one of the next level.
     pub merges_min: usize,
-    /// The highest level that large segments reach: every level writes all bytes once more.
+    /// The highest level that large segments reach. Each level rewrites all data once more.
     pub level_max: Level,
-    /// Beyond the highest level, merges go on as long as the result is at most this: many small files cost more than writing them.
+    /// Above the highest level, merging continues as long as the result is at most this size, because many small files
+    /// cost more than rewriting them.
     pub small_bytes: u64,
-    /// No merge of more bytes than this, whatever its level.
+    /// The maximum size of a merge at any level.
     pub bytes_max: u64,
 }
 
@@ -41,33 +42,33 @@ impl Default for MergePolicy {
     }
 }
 
-/// A merge that every replica of a shard performs alike.
+/// A merge that every replica of a shard performs identically.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MergePlan {
     /// The shard.
     pub shard: ShardId,
-    /// What becomes one, oldest first: consecutive.
+    /// The consecutive input segments, oldest first.
     pub inputs: Vec<SegmentId>,
-    /// The level of what comes out.
+    /// The level of the output.
     pub level: Level,
-    /// What is dropped.
+    /// The rules for dropping data.
     pub rules: DropRules,
     /// The entry up to which commands are reflected in the rules.
     pub as_of: LogIndex,
-    /// Whether what comes out has a heads table: if no later segment has one.
+    /// Whether the output has a heads table, which it does if no later segment has one.
     pub has_heads: bool,
-    /// Whether tombstones can go: if nothing older is left that they hide.
+    /// Whether tombstones can be dropped, which they can if no older data remains for them to hide.
     pub drops_tombstones: bool,
 }
 
 impl MergePolicy {
-    /// The merge that is due, if one is.
+    /// The merge that is due, if any.
     pub fn plan(&self, manifest: &Manifest, rules: DropRules, as_of: LogIndex) -> Option<MergePlan> {
         let (places, level) = self.choose(manifest.segments())?;
         Some(MergePlan::of(manifest, places, level, rules, as_of))
     }
 
-    /// Which of these segments are to become one, if any are, and of which level that is.
+    /// The range of `segments` to merge, if any, and the level of the output.
     pub fn choose(&self, segments: &[SegmentInfo]) -> Option<(Range<usize>, Level)> {
         let mut at = 0;
         for run in segments.chunk_by(|a, b| a.span.level == b.span.level) {
@@ -80,7 +81,7 @@ impl MergePolicy {
         None
     }
 
-    /// Where in a run of one level the oldest segments are that are to be merged, and how many.
+    /// The start and count of the oldest segments due for merging, within a run of segments of one level.
     fn due(&self, run: &[SegmentInfo]) -> Option<(usize, usize)> {
         let level = run[0].span.level;
         let (min, max) =
@@ -101,7 +102,7 @@ impl MergePolicy {
 }
 
 impl MergePlan {
-    /// The same segment once more, less what the rules drop: what erasure asks for where no merge is due.
+    /// A plan that rewrites one segment without what the rules drop. Erasure uses this when no merge is due.
     pub fn rewrite(
         manifest: &Manifest,
         segment: SegmentOrdinal,
@@ -113,7 +114,7 @@ impl MergePlan {
         Some(MergePlan::of(manifest, place..place + 1, level, rules, as_of))
     }
 
-    /// One segment of those that hold these seals; `None` if they hold others, too.
+    /// A plan that merges the segments covering exactly these seals. Returns `None` if they also cover other seals.
     pub fn of_seals(
         manifest: &Manifest,
         seals: RangeInclusive<SegmentOrdinal>,
@@ -141,7 +142,7 @@ impl MergePlan {
         }
     }
 
-    /// What comes out holds of which log, given the inputs.
+    /// The span of the output, given the spans of the first and last inputs.
     pub(super) fn span(&self, first: &Span, last: &Span) -> Span {
         Span { last: last.last, level: self.level, upto: last.upto, ..*first }
     }

@@ -1,7 +1,9 @@
-//! What a merge drops: the replicated commands of retention, recall and erasure, and what has expired, as of one entry of the log.
+//! Drop rules for a merge: the replicated retention, recall and erasure commands, and message expiry, as of one log
+//! entry.
 //!
-//! What always holds: a rule takes bodies or whole records, never a place: of a trimmed record its range stays, of a recalled, erased
-//! or expired one its head, so that a retry still finds its seq_id. Applying rules twice is applying them once.
+//! Invariants: a rule removes bodies or whole records, but never a sequence number. A trimmed record leaves its range
+//! behind. A recalled, erased or expired record keeps its header, so that a retry still finds its seq_id. Applying
+//! rules is idempotent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,21 +12,21 @@ use crate::Lifetime;
 use crate::id::{ConversationId, LogIndex, SeqId, TimeMs, UserId};
 use crate::segment::{Item, SealedBody, SealedRecord};
 
-/// What is to be dropped.
+/// The data that a merge drops.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DropRules {
-    /// Of each conversation the records before this one, heads and all.
+    /// For each conversation, drops the records before this one, including their headers.
     pub trims: BTreeMap<ConversationId, SeqId>,
-    /// Bodies of single records.
+    /// Drops the bodies of individual records.
     pub recalls: BTreeSet<(ConversationId, SeqId)>,
-    /// Of each sender the bodies of all messages up to this entry.
+    /// For each sender, drops the bodies of all messages up to this entry.
     pub erasures: BTreeMap<UserId, LogIndex>,
-    /// Trimmed records of later entries keep their heads for now; `None`: of no entry. Those of the dedup window do: a restart reads
-    /// their ids.
+    /// Trimmed records in entries after this one keep their headers for now; with `None`, none do. This applies to
+    /// records in the deduplication window, whose ids are read on restart.
     pub heads_above: Option<LogIndex>,
-    /// Of each conversation how long its messages last.
+    /// The message lifetimes of each conversation.
     pub lifetimes: BTreeMap<ConversationId, Vec<Lifetime>>,
-    /// The log's time by which they are judged.
+    /// The log time against which expiry is evaluated.
     pub now: TimeMs,
 }
 
@@ -34,7 +36,7 @@ impl DropRules {
         self.trims.is_empty() && self.recalls.is_empty() && self.erasures.is_empty() && self.lifetimes.is_empty()
     }
 
-    /// What is left of an item.
+    /// Applies the rules to an item and returns what remains.
     pub fn apply(&self, item: Item) -> Item {
         let Item::Record(mut record) = item else { return item };
         if self.trims.get(&record.conversation).is_some_and(|before| record.seq < *before) {

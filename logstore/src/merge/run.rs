@@ -1,7 +1,7 @@
-//! Carries out a merge plan.
+//! Executes a merge plan.
 //!
-//! What always holds: one block of each input is in memory at a time; items come in the order of (bucket, conversation), of one
-//! conversation in the order of the inputs, which is that of seq; the inputs stay as they are.
+//! Invariants: one block per input is in memory at a time. Items are written in (bucket, conversation) order, and
+//! within a conversation in input order, which is seq order. The inputs are not modified.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -19,15 +19,15 @@ use crate::segment::{
 use crate::segment_set::SegmentSet;
 use crate::{Error, Result};
 
-/// What a merge needs beside its plan.
+/// The context that a merge needs besides its plan.
 pub struct MergeRun<'a> {
     /// Where the new segment is written.
     pub disk: &'a Arc<dyn Disk>,
     /// The segments of the shard.
     pub set: &'a SegmentSet,
-    /// The sizes of its parts; the result does not depend on them.
+    /// The sizes of the segment's parts. Its content does not depend on them.
     pub options: &'a BuildOptions,
-    /// Told before each write how many bytes it is.
+    /// Called before each write with the number of bytes.
     pub pace: &'a mut Pace<'a>,
 }
 
@@ -51,17 +51,18 @@ struct Unedited;
 
 impl MergeEdit for Unedited {}
 
-/// Writes what the plan makes of its inputs. Nothing lists it yet: see [`crate::Manifest::merged`].
+/// Writes the merged segment. No manifest lists it yet; see [`crate::Manifest::merged`].
 pub fn run(plan: &MergePlan, with: MergeRun<'_>) -> Result<SegmentInfo> {
     run_while(plan, with, &|| true)
 }
 
-/// [`run`], given up with [`Error::Cancelled`] once `goes_on` says no; asked for each conversation and row.
+/// Like [`run`], but fails with [`Error::Cancelled`] once `goes_on` returns false. It is checked for each conversation
+/// and row.
 pub fn run_while(plan: &MergePlan, with: MergeRun<'_>, goes_on: &dyn Fn() -> bool) -> Result<SegmentInfo> {
     run_edited(plan, with, &[], &Unedited, goes_on)
 }
 
-/// [`run`] with more state rows, in the order of keys: they take the place of those of the inputs.
+/// Like [`run`], with additional state rows, sorted by key, that override those of the inputs.
 pub fn run_with_rows(plan: &MergePlan, with: MergeRun<'_>, rows: &[DeltaRow]) -> Result<SegmentInfo> {
     run_edited(plan, with, rows, &Unedited, &|| true)
 }
@@ -105,7 +106,7 @@ fn input(set: &SegmentSet, plan: &MergePlan, id: &SegmentId) -> Result<Arc<Segme
     segment.cloned().ok_or_else(missing)
 }
 
-/// What the oldest input that holds a conversation says comes before it.
+/// The previous segment of a conversation, according to the oldest input that holds it.
 fn previous(inputs: &[Arc<Segment>], conversation: ConversationId) -> Result<Option<SegmentOrdinal>> {
     for input in inputs {
         if let Some(row) = input.find(conversation)? {
@@ -142,7 +143,8 @@ fn push_items(
     Ok(())
 }
 
-/// The next conversation of a source, and whose turn it is: of one conversation the oldest source's.
+/// A heap key: a source's next conversation and the source's position. For the same conversation, the oldest source
+/// comes first.
 type Turn = Reverse<((Bucket, ConversationId), usize)>;
 
 fn turn(place: usize, source: &mut Peekable<Items>) -> Result<Option<Turn>> {

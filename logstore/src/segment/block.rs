@@ -1,4 +1,4 @@
-//! The envelope of a block: what is compressed, what it is checked with, where it belongs.
+//! The envelope of a segment block: its compression, its checksum and its binding to a position.
 //!
 //! ```text
 //!  0     4            8         12        16     17     18    20                  20 + plain
@@ -9,11 +9,12 @@
 //!        |<------------------------------- crc covers --------------------------------------------------|
 //! ```
 //!
-//! `stored len` counts the bytes after the 20 of this header, `raw len` the compressed part before compression, `plain` the bytes
-//! that are kept as they are because nothing compresses them: the random part of message ids. The CRC is seeded with the
-//! segment's seed and the block's offset, so that a block verifies in its own place only.
+//! `stored len` counts the bytes after the 20-byte header. `raw len` is the size of the compressed part before
+//! compression. `plain` counts the bytes that are stored uncompressed because they are incompressible: the random part
+//! of message ids. The CRC is seeded with the segment's seed and the block's offset, so a block verifies only at its
+//! own position.
 //!
-//! What always holds: no length is used before it was checked against what the index and the limits say.
+//! Invariant: no length is used before it has been checked against the index and the limits.
 
 use std::cell::RefCell;
 
@@ -24,29 +25,30 @@ use super::format::u32_at;
 use super::record::BODY_BYTES_MAX;
 
 pub(super) const BLOCK_HEADER_BYTES: usize = 20;
-/// What a block may hold uncompressed: one record with the largest body, or one row with the largest value, and then some.
+/// The maximum uncompressed size of a block: one record with the largest body, or one row with the largest value, plus
+/// a margin.
 pub(super) const RAW_BYTES_MAX: usize = BODY_BYTES_MAX + (1 << 20);
 
-/// What a block holds.
+/// The type of a block's contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum BlockKind {
     Records = 1,
     Delta = 2,
 }
 
-/// A block as it is used: uncompressed and verified.
+/// A decompressed, verified block.
 #[derive(Clone, Debug)]
 pub(super) struct Block {
-    /// The plain bytes, then the others.
+    /// The plain bytes, followed by the decompressed ones.
     pub(super) bytes: Bytes,
-    /// How many are plain.
+    /// The number of plain bytes.
     pub(super) plain: usize,
 }
 
 const STORED: u8 = 0;
 const ZSTD: u8 = 1;
 
-/// Makes blocks; keeps its buffers and its compressor from one to the next.
+/// Encodes blocks, reusing its buffer and compressor.
 pub(super) struct BlockWriter {
     compressor: Compressor<'static>,
     out: Vec<u8>,
@@ -57,7 +59,7 @@ impl BlockWriter {
         Ok(BlockWriter { compressor: Compressor::new(zstd_level)?, out: Vec::new() })
     }
 
-    /// A block's bytes, valid at `offset` of the segment with this seed.
+    /// Encodes a block. `place` is (segment seed, offset), and the block is valid only there.
     pub(super) fn seal(
         &mut self,
         kind: BlockKind,
@@ -88,7 +90,7 @@ impl BlockWriter {
     }
 }
 
-/// Takes a block apart; `None` if it does not verify at this place, or says what cannot be.
+/// Decodes a block. Returns `None` if it does not verify at `place` or is malformed.
 pub(super) fn open(kind: BlockKind, place: (u64, u64), bytes: &[u8]) -> Option<Block> {
     if bytes.len() < BLOCK_HEADER_BYTES || crc_of(place, bytes) != u32_at(bytes, 0) {
         return None;
@@ -119,7 +121,7 @@ fn decode(codec: u8, stored: &[u8], raw: &mut [u8]) -> Option<()> {
 
 fn decompress(stored: &[u8], raw: &mut [u8]) -> Option<usize> {
     thread_local! {
-        /// A context is some 100 KiB and takes longer to make than a small block to decompress.
+        /// A context takes about 100 KiB, and creating one takes longer than decompressing a small block.
         static DECOMPRESSOR: RefCell<Option<Decompressor<'static>>> = const { RefCell::new(None) };
     }
     DECOMPRESSOR.with_borrow_mut(|kept| {
@@ -130,7 +132,7 @@ fn decompress(stored: &[u8], raw: &mut [u8]) -> Option<usize> {
     })
 }
 
-/// Over the seed, the block's offset and all but the CRC itself.
+/// The CRC of the seed, the block's offset, and the whole block except the CRC field.
 fn crc_of((seed, offset): (u64, u64), block: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&seed.to_le_bytes());

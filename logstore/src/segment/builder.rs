@@ -1,7 +1,8 @@
-//! Makes a segment file: records, then state rows, then what finds them, then its name.
+//! Builds a segment file: writes the records, then the state rows, then the indexes, and finally renames the file.
 //!
-//! What always holds: a file has its final name only once all its bytes are synced; then the directory is synced. Until
-//! then it ends in `.tmp`, and a start removes it. Memory is bounded by the options, whatever the size of the input.
+//! Invariants: a file gets its final name only after all of its bytes are synced, and the directory is synced
+//! afterwards. Until then its name ends in `.tmp`, and it is removed at startup. Memory use is bounded by the options,
+//! regardless of the input size.
 
 use std::sync::Arc;
 
@@ -22,29 +23,30 @@ use crate::Result;
 use crate::id::{ConversationId, SegmentOrdinal, TimeMs};
 use crate::io::{Context, Disk};
 
-/// Says which older segment is the newest that holds a conversation, by a seal in it.
+/// Returns the newest older segment that holds a conversation, identified by one of its seals.
 pub type Previous<'a> = dyn Fn(ConversationId) -> Result<Option<SegmentOrdinal>> + 'a;
 
-/// What a segment is made of beside its content.
+/// The parameters of a new segment, apart from its content.
 pub struct NewSegment<'a> {
     /// Where it is written.
     pub disk: &'a Arc<dyn Disk>,
-    /// What it holds of which log.
+    /// The part of the shard's log that it covers.
     pub span: Span,
     /// The log's time at its last Seal.
     pub log_time: TimeMs,
     /// The sizes of its parts; content and identity do not depend on them.
     pub options: &'a BuildOptions,
-    /// Asked once for each conversation.
+    /// Called once for each conversation.
     pub previous: &'a Previous<'a>,
-    /// The heads table before this segment, if it is to have one: that of the newest older segment with a table, overlaid with the
-    /// directories of segments in between; empty for the first.
+    /// The heads table preceding this segment, if the segment is to have one. It is the table of the newest older
+    /// segment that has one, overlaid with the directories of the segments in between. It is empty for the first
+    /// segment.
     pub heads: Option<CarriedHeads<'a>>,
-    /// Told before each write how many bytes it is.
+    /// Called before each write with the number of bytes.
     pub pace: &'a mut Pace<'a>,
 }
 
-/// Takes the content of a segment in its order.
+/// Builds a segment from content supplied in order.
 pub struct SegmentBuilder<'a> {
     disk: &'a Arc<dyn Disk>,
     span: Span,
@@ -58,14 +60,14 @@ pub struct SegmentBuilder<'a> {
     /// A trimmed range that the next item may continue.
     trimmed: Option<TrimmedRange>,
     records: RecordSection,
-    /// Where the records end, once they do.
+    /// The end offset of the records, once they are complete.
     records_end: Option<u64>,
     delta: DeltaSection,
     heads: Option<HeadsSection<'a>>,
 }
 
 impl<'a> SegmentBuilder<'a> {
-    /// Begins a file, in place of a leftover of an earlier attempt at the same span.
+    /// Creates the file, replacing any leftover from an earlier attempt at the same span.
     pub fn create(new: NewSegment<'a>) -> Result<SegmentBuilder<'a>> {
         let NewSegment { disk, span, log_time, options, previous, heads, pace } = new;
         let order = ItemOrder::new(span)?;
@@ -117,7 +119,7 @@ impl<'a> SegmentBuilder<'a> {
         Ok(())
     }
 
-    /// Completes the file, makes it durable and gives it its name.
+    /// Completes the file, makes it durable and renames it to its final name.
     pub fn finish(mut self) -> Result<SegmentInfo> {
         let records_end = self.end_records()?;
         self.delta.flush(&mut self.out, &mut self.counts)?;
@@ -168,7 +170,7 @@ impl<'a> SegmentBuilder<'a> {
 
     fn push_trimmed(&mut self, range: TrimmedRange) -> Result<()> {
         match &mut self.trimmed {
-            // One after the other: the order was checked.
+            // The ranges are adjacent, because the order has been checked.
             Some(before) if before.conversation == range.conversation => {
                 (before.last, before.ordinal) = (range.last, range.ordinal);
                 (before.time, before.index) = (range.time, range.index);
@@ -239,7 +241,7 @@ fn blocks(section: Section, offset: u64, end: u64, count: u64) -> Placed {
     Placed { section, offset, len: end - offset, count, crc: 0 }
 }
 
-/// The sections of a heads table that is not there.
+/// The empty sections of an absent heads table.
 fn no_heads(seed: u64, offset: u64) -> [Placed; 2] {
     [Section::Heads, Section::HeadsRestarts].map(|section| Placed {
         section,
@@ -250,7 +252,7 @@ fn no_heads(seed: u64, offset: u64) -> [Placed; 2] {
     })
 }
 
-/// Makes a segment of all items and rows.
+/// Builds a segment from all the given items and rows.
 pub fn build(
     new: NewSegment<'_>,
     items: impl IntoIterator<Item = Result<Item>>,

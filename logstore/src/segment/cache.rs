@@ -1,7 +1,8 @@
-//! Uncompressed blocks, and pages of other sections, that were read before: bounded in bytes, shared by all segments of a node.
+//! The block cache: decompressed blocks, and pages of other sections. It is bounded in bytes and shared by all segments
+//! of a node.
 //!
-//! What always holds: what is in it was verified; two who want the same at once read it once; scanning a whole
-//! segment does not go through it.
+//! Invariants: everything in the cache has been verified. Concurrent requests for the same block cause one read. Full
+//! segment scans bypass the cache.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -13,15 +14,16 @@ use super::block::Block;
 use super::format::Section;
 use crate::Result;
 
-/// What a typical block takes: how many rows the cache's table has from the start.
+/// The size of a typical block, used to choose the initial capacity of the cache's table.
 const BLOCK_BYTES: u64 = 48 << 10;
-/// A block must be able to fit into one part of the cache.
+/// The minimum size of a cache partition. A block must fit into one partition.
 const PART_BYTES: u64 = 4 << 20;
 const PARTS_MAX: u64 = 32;
-/// What a block costs beside its bytes.
+/// The overhead of a cached block.
 const ENTRY_BYTES: u64 = 128;
 
-/// Names a block of a section, or a page of one that is not blocks. Segments are numbered as they are opened, so that numbers never come again.
+/// Identifies a block of a section, or a page of a section that has no blocks. Segments are numbered as they are
+/// opened, so numbers are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct BlockId {
     pub(super) segment: u64,
@@ -41,20 +43,20 @@ pub struct BlockCache {
     page_reads: AtomicU64,
 }
 
-/// What a cache has done since it was made.
+/// Cache statistics since the cache was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CacheFigures {
-    /// Blocks that were there.
+    /// Block cache hits.
     pub hits: u64,
-    /// Blocks that were read from files because somebody looked something up.
+    /// Blocks read from files for lookups.
     pub reads: u64,
-    /// Compressed bytes of these.
+    /// The compressed size of those blocks.
     pub read_bytes: u64,
-    /// Blocks that were read from files by those who read a segment from end to end.
+    /// Blocks read from files by full segment scans.
     pub scanned: u64,
-    /// Pages of directories, indexes and filters that were there.
+    /// Cache hits for pages of directories, indexes and filters.
     pub page_hits: u64,
-    /// Such pages, of 4 KiB at most, that were read from files because somebody looked something up.
+    /// Such pages (at most 4 KiB each) read from files for lookups.
     pub page_reads: u64,
     /// Bytes in use.
     pub bytes: u64,
@@ -70,7 +72,7 @@ impl Weighter<BlockId, Block> for InBytes {
 }
 
 impl BlockCache {
-    /// A cache of so many bytes; of 0 bytes it keeps nothing.
+    /// A cache with a capacity of `bytes`. With 0, nothing is cached.
     pub fn new(bytes: u64) -> BlockCache {
         let parts = (bytes / PART_BYTES).clamp(1, PARTS_MAX);
         let options = OptionsBuilder::new()
@@ -98,7 +100,7 @@ impl BlockCache {
         self.blocks.set_capacity(bytes);
     }
 
-    /// What it has done so far.
+    /// The statistics so far.
     pub fn figures(&self) -> CacheFigures {
         let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         CacheFigures {
@@ -116,7 +118,7 @@ impl BlockCache {
         self.next_segment.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// The block, read by `read` if it is not there; `bytes` are its compressed ones.
+    /// Returns the block, calling `read` on a miss. `bytes` is its compressed size.
     pub(super) fn get(&self, id: BlockId, bytes: u32, read: impl FnOnce() -> Result<Block>) -> Result<Block> {
         let mut is_hit = true;
         let block = self.blocks.get_or_insert_with(&id, || {
@@ -131,7 +133,7 @@ impl BlockCache {
         block
     }
 
-    /// The page, read by `read` if it is not there.
+    /// Returns the page, calling `read` on a miss.
     pub(super) fn get_page(&self, id: BlockId, read: impl FnOnce() -> Result<Bytes>) -> Result<Bytes> {
         let mut counter = &self.page_hits;
         let page = self.blocks.get_or_insert_with(&id, || {
@@ -142,7 +144,7 @@ impl BlockCache {
         Ok(page?.bytes)
     }
 
-    /// Lets go of the first so many blocks of a segment's section.
+    /// Evicts the first `blocks` blocks of a segment's section.
     pub(super) fn forget(&self, segment: u64, section: Section, blocks: u32) {
         for number in 0..blocks {
             self.blocks.remove(&BlockId { segment, section, number });

@@ -1,4 +1,4 @@
-//! Rows of state that changed: sorted keys, each with its newest value or a tombstone, in blocks.
+//! The state delta: changed state rows, stored in blocks as sorted keys, each with its newest value or a tombstone.
 //!
 //! ```text
 //! row:  +--------+----------+-------------+-----------------------------+-------+
@@ -7,7 +7,8 @@
 //!       +--------+----------+-------------+-----------------------------+-------+
 //! ```
 //!
-//! What always holds: keys and values are opaque; keys rise strictly as bytes; a value is the whole value, never a difference.
+//! Invariants: keys and values are opaque. Keys are strictly increasing in byte order. A value is always complete,
+//! never a diff.
 
 use bytes::Bytes;
 
@@ -25,11 +26,11 @@ pub const VALUE_BYTES_MAX: usize = 16 << 20;
 pub struct DeltaRow {
     /// Its key.
     pub key: Bytes,
-    /// Its value; `None` if the row is gone.
+    /// Its value, or `None` if the row was deleted.
     pub value: Option<Bytes>,
 }
 
-/// Fills one block after the other.
+/// Encodes rows into successive blocks.
 #[derive(Default)]
 pub(super) struct DeltaBlockWriter {
     pub(super) raw: Vec<u8>,
@@ -39,7 +40,7 @@ pub(super) struct DeltaBlockWriter {
 }
 
 impl DeltaBlockWriter {
-    /// The key that was pushed last, into whichever block.
+    /// The last key pushed, in this or an earlier block.
     pub(super) fn last_key(&self) -> &[u8] {
         &self.last_key
     }
@@ -67,7 +68,7 @@ impl DeltaBlockWriter {
         self.rows += 1;
     }
 
-    /// Makes room for the next block.
+    /// Resets the writer for the next block.
     pub(super) fn clear(&mut self) {
         self.raw.clear();
         self.rows = 0;
@@ -109,7 +110,7 @@ impl DeltaRows {
         Ok(None)
     }
 
-    /// Reads a row's key into `self.key`; gives its value.
+    /// Reads a row's key into `self.key` and returns its value.
     fn step(&mut self) -> Option<Option<Bytes>> {
         let mut cursor = Cursor::new(&self.bytes, self.at);
         let shared = cursor.length().filter(|shared| *shared <= self.key.len())?;

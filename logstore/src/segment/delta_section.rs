@@ -1,6 +1,6 @@
-//! Writing the state delta of a segment: blocks, their index and filters.
+//! Writes the state delta of a segment: the blocks, their index and their filters.
 //!
-//! What always holds: a key is found with one block read; a block holds more than its limit only if one row alone does.
+//! Invariants: a key is found with one block read. A block exceeds its size limit only if a single row does.
 
 use std::sync::Arc;
 
@@ -59,7 +59,7 @@ impl DeltaSection {
         Ok(())
     }
 
-    /// Writes the block that is being filled, if it has anything.
+    /// Writes the current block unless it is empty.
     pub(super) fn flush(&mut self, out: &mut Output<'_>, counts: &mut Counts) -> Result<()> {
         if self.block.rows == 0 {
             return Ok(());
@@ -76,7 +76,7 @@ impl DeltaSection {
         Ok(())
     }
 
-    /// Index, its restarts, filter.
+    /// Writes the index, its restart points and the filter.
     pub(super) fn finish(self, out: &mut Output<'_>) -> Result<[Placed; 3]> {
         Ok([self.index.finish(out)?, self.restarts.finish(out)?, self.filter.finish(out)?])
     }

@@ -1,13 +1,14 @@
-//! What a segment knows of each conversation in it, and what a heads table knows of all so far.
+//! Rows of a segment's directory, which describes each conversation in the segment, and rows of a heads table, which
+//! describes every conversation so far.
 //!
-//! Fields of a directory row, after the conversation (see `table.rs`), all varints (d: distance):
+//! The fields of a directory row follow the conversation (see `table.rs`) and are all varints (d: distance):
 //!
 //! ```text
 //! first seq | seqs - 1 | countable before, d from first seq | countable | last index - after | first time, d from log time |
 //! last time, d from first time | block | offset in it | seals back to the previous segment (0: none)
 //! ```
 //!
-//! Of a heads row: `last seq | last ordinal, d from it | last index | last time | segment`.
+//! The fields of a heads row are `last seq | last ordinal, d from it | last index | last time | segment`.
 
 use super::format::Span;
 use super::varint::{self, Cursor};
@@ -18,7 +19,7 @@ use crate::id::{ConversationId, LogIndex, Ordinal, SegmentOrdinal, SeqId, TimeMs
 pub struct DirectoryRow {
     /// The conversation.
     pub conversation: ConversationId,
-    /// Its first seq in the segment, a trimmed one included.
+    /// Its first seq in the segment, even if that record is trimmed.
     pub first: SeqId,
     /// Its last seq in the segment.
     pub last: SeqId,
@@ -26,7 +27,7 @@ pub struct DirectoryRow {
     pub ordinal_before: Ordinal,
     /// Countable messages up to and including the last.
     pub ordinal: Ordinal,
-    /// The last one's entry.
+    /// The log index of the last item.
     pub last_index: LogIndex,
     /// The first item's time.
     pub first_time: TimeMs,
@@ -34,13 +35,13 @@ pub struct DirectoryRow {
     pub last_time: TimeMs,
     /// The block that its first item lies in.
     pub block: u32,
-    /// Where in that block, uncompressed, its run begins.
+    /// The offset of its run in that block, after decompression.
     pub offset: u32,
-    /// A seal whose segment is the next older one that holds the conversation; 0: none does.
+    /// A seal in the next older segment that holds the conversation; 0 if there is none.
     pub previous_segment: SegmentOrdinal,
 }
 
-/// A conversation's newest record, as of the segment that a heads table lies in.
+/// A conversation's newest record, as of the segment that contains the heads table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeadRow {
     /// The conversation.
@@ -105,7 +106,7 @@ impl DirectoryRow {
         })
     }
 
-    /// The head that this row makes.
+    /// The heads row derived from this row.
     pub(crate) fn head(&self, segment: SegmentOrdinal) -> HeadRow {
         HeadRow {
             conversation: self.conversation,

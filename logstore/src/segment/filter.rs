@@ -1,11 +1,11 @@
-//! Small filters that say "not here": one for each block, over its message ids or its keys.
+//! Bloom filters, one per block, over the block's message ids or keys.
 //!
-//! A split block Bloom filter as the Apache Parquet format defines it (`BloomFilter.md`; after Putze, Sanders and Singler,
-//! "Cache-, Hash- and Space-Efficient Bloom Filters", 2007): lines of eight 32-bit words; a hash picks a line by its upper half
-//! and one bit of each word by its lower half times the word's salt. With 12 bits an entry about one absent entry in 150 is
-//! taken for present.
+//! This is the split block Bloom filter defined by the Apache Parquet format (`BloomFilter.md`; after Putze, Sanders
+//! and Singler, "Cache-, Hash- and Space-Efficient Bloom Filters", 2007). It consists of lines of eight 32-bit words.
+//! The upper half of a hash selects a line, and the lower half, multiplied by each word's salt, selects one bit in that
+//! word. With 12 bits per entry, the false positive rate is about 1 in 150.
 //!
-//! What always holds: an entry that was added is never denied. An empty filter denies everything.
+//! Invariants: there are no false negatives. An empty filter matches nothing.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -20,7 +20,7 @@ const BITS_PER_ENTRY: usize = 12;
 const SALTS: [u32; WORDS] =
     [0x47b6_137b, 0x4497_4d91, 0x8824_ad5b, 0xa2b7_289d, 0x7054_95c7, 0x2df1_424b, 0x9efc_4947, 0x5c6b_fb31];
 
-/// What a message id is filtered by.
+/// The filter hash of a message id.
 pub(super) fn id_hash(conversation: ConversationId, sender: UserId, id: ClientMsgId) -> u64 {
     let mut bytes = [0; 40];
     bytes[..16].copy_from_slice(&conversation.to_bytes());
@@ -29,7 +29,7 @@ pub(super) fn id_hash(conversation: ConversationId, sender: UserId, id: ClientMs
     xxh3_64(&bytes)
 }
 
-/// What a key of the state delta is filtered by.
+/// The filter hash of a state delta key.
 pub(super) fn key_hash(key: &[u8]) -> u64 {
     xxh3_64(key)
 }
@@ -46,8 +46,8 @@ pub(super) fn build(hashes: &[u64]) -> Vec<u8> {
     lines.iter().flatten().flat_map(|word| word.to_le_bytes()).collect()
 }
 
-/// Whether a hash may have been added to the filter that goes from a line of a section to before another, or to the section's end. Lines
-/// that the section does not have deny nothing.
+/// Whether `hash` may be in the filter that occupies lines `from..to` of the section (up to its end if `to` is `None`).
+/// Lines missing from the section count as a match.
 pub(super) fn may_hold(section: &Paged, from: u32, to: Option<u32>, hash: u64) -> Result<bool> {
     let to = to.map_or(section.len() / LINE_BYTES as u64, u64::from);
     let Some(lines) = to.checked_sub(u64::from(from)) else { return Ok(true) };

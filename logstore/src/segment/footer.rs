@@ -1,4 +1,4 @@
-//! The last 1,024 bytes of a segment: what is in it, and where.
+//! The segment footer: the last 1,024 bytes, which describe the contents and locate the sections.
 //!
 //! ```text
 //!  0            8         12         16         56         88         112        216        568     1020   1024
@@ -13,9 +13,10 @@
 //!  section:  offset u64 | len u64 | count u64 | crc u32 | 0 u32       crc: of a section that is not blocks; 0 of blocks, which have their own
 //! ```
 //!
-//! A section's CRC is seeded with the segment's seed and the section's number, 0 for records and on in the order of the file.
+//! A section's CRC is seeded with the segment's seed and the section's number. Sections are numbered in file order,
+//! starting with 0 for the records.
 //!
-//! What always holds: the sections fill the file between header and footer, in their order, without a gap.
+//! Invariant: the sections fill the file between header and footer, in order and without gaps.
 
 use super::format::{FOOTER_BYTES, HEADER_BYTES, Identity, Section, Span, VERSION, u32_at, u64_at};
 use crate::id::TimeMs;
@@ -30,16 +31,16 @@ const SECTION_BYTES: usize = 32;
 const CRC_AT: usize = FOOTER_BYTES - 4;
 const _: () = assert!(SECTIONS_AT == 216 && SECTIONS_AT + SECTIONS * SECTION_BYTES <= CRC_AT);
 
-/// How much of what a segment holds.
+/// Counts of a segment's contents.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Records, removed ones included.
     pub records: u64,
     /// Records whose body was removed.
     pub removed: u64,
-    /// Records of which nothing is left.
+    /// Records that were trimmed entirely.
     pub trimmed: u64,
-    /// Conversations that a record or a trimmed range is of.
+    /// Conversations that have a record or a trimmed range.
     pub conversations: u64,
     /// Bytes of bodies.
     pub body_bytes: u64,
@@ -49,17 +50,17 @@ pub struct Counts {
     pub record_raw_bytes: u64,
     /// Rows of the state delta, tombstones included.
     pub delta_rows: u64,
-    /// Rows that say a key is gone.
+    /// Rows that mark a key as deleted.
     pub tombstones: u64,
     /// Blocks of the state delta.
     pub delta_blocks: u64,
     /// Bytes of these blocks before compression.
     pub delta_raw_bytes: u64,
-    /// Whether there is a heads table, and how many rows it has.
+    /// The number of rows in the heads table, or `None` if there is no table.
     pub heads: Option<u64>,
 }
 
-/// A section of a file.
+/// The location, count and checksum of a section in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Placed {
     pub(super) section: Section,
@@ -69,7 +70,7 @@ pub(super) struct Placed {
     pub(super) crc: u32,
 }
 
-/// What the end of a segment says.
+/// A decoded segment footer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Footer {
     pub(super) span: Span,
@@ -83,7 +84,7 @@ pub(super) struct Footer {
 }
 
 impl Counts {
-    /// How many numbers they are on disk.
+    /// The number of integers stored on disk.
     pub(crate) const NUMBERS: usize = COUNTS;
 
     pub(crate) fn to_numbers(self) -> [u64; COUNTS] {
@@ -162,7 +163,7 @@ impl Footer {
         bytes
     }
 
-    /// Reads the footer of a file of `file_bytes` bytes whose header states `span`.
+    /// Decodes the footer of a file of `file_bytes` bytes whose header gives `span`.
     pub(super) fn decode(path: &str, span: Span, file_bytes: u64, bytes: &[u8; FOOTER_BYTES]) -> Result<Footer> {
         let rot = |what: &str| rot(path, span, file_bytes - FOOTER_BYTES as u64, Section::Footer, what);
         if &bytes[..8] != MAGIC || crc32fast::hash(&bytes[..CRC_AT]) != u32_at(bytes, CRC_AT) {
@@ -218,7 +219,7 @@ fn section_at(bytes: &[u8; FOOTER_BYTES], place: usize) -> Placed {
     }
 }
 
-/// Rot somewhere in a segment.
+/// An error for corruption in a segment.
 pub(super) fn rot(path: &str, span: Span, offset: u64, section: Section, what: &str) -> Error {
     Error::SegmentRot {
         path: path.to_owned(),

@@ -1,4 +1,4 @@
-//! The outline of a segment file: its name, its header, its sections.
+//! The layout of a segment file: its name, header and sections.
 //!
 //! ```text
 //! 0        64                                                                              len - 1024    len
@@ -8,8 +8,8 @@
 //!          |<-- verified when it is read ->|<- verified at open, and by pages when it is read >|
 //! ```
 //!
-//! What always holds: sections follow each other without a gap, so that every byte of a file belongs to something that is
-//! checked; integers are little-endian but for keys, which are big-endian so that they sort as bytes.
+//! Invariants: sections are contiguous, so every byte of a file is covered by some check. Integers are little-endian,
+//! except in keys, which are big-endian so that they sort as bytes.
 
 use std::fmt;
 
@@ -26,7 +26,7 @@ const MAGIC: &[u8; 8] = b"SKEINSEG";
 /// CRC-32/ISO-HDLC, as in the journal.
 const CHECKSUM_CRC32: u32 = 1;
 
-/// Bucket and conversation, big-endian: what records, directory and heads are sorted by.
+/// The sort key of records, directory and heads: bucket and conversation, big-endian.
 pub(super) type Key = [u8; KEY_BYTES];
 pub(super) const KEY_BYTES: usize = 18;
 
@@ -37,7 +37,7 @@ pub(super) fn key(conversation: ConversationId) -> Key {
     key
 }
 
-/// How often a segment's records have been rewritten: 0 is a seal, 1 and 2 are merges.
+/// The merge level of a segment: 0 for a freshly sealed one, 1 and 2 for merged ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Level(pub u8);
 
@@ -47,7 +47,7 @@ impl fmt::Display for Level {
     }
 }
 
-/// What part of which log a segment holds.
+/// The part of a shard's log that a segment covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
     /// The shard whose log it is.
@@ -56,15 +56,16 @@ pub struct Span {
     pub first: SegmentOrdinal,
     /// The last seal in it; the same as the first at level 0.
     pub last: SegmentOrdinal,
-    /// How often it was merged.
+    /// Its merge level.
     pub level: Level,
-    /// Entries above this one,
+    /// The segment covers the entries after this one.
     pub after: LogIndex,
-    /// up to and including this one, which is a Seal.
+    /// The last entry covered, which is a Seal.
     pub upto: LogIndex,
 }
 
-/// BLAKE3 of a segment's canonical uncompressed content: equal on all replicas, whatever the bytes on their disks.
+/// The BLAKE3 hash of a segment's canonical uncompressed content. It is the same on all replicas, even if their files
+/// differ.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Identity(pub [u8; 32]);
 
@@ -80,16 +81,16 @@ impl fmt::Debug for Identity {
     }
 }
 
-/// Names a segment of a shard: which seals, at which level, with which content.
+/// Identifies a segment of a shard by its seals, level and content hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentId {
     /// The first seal in it.
     pub first: SegmentOrdinal,
     /// The last seal in it.
     pub last: SegmentOrdinal,
-    /// How often it was merged.
+    /// Its merge level.
     pub level: Level,
-    /// Its content.
+    /// Its content hash.
     pub identity: Identity,
 }
 
@@ -99,7 +100,7 @@ impl fmt::Display for SegmentId {
     }
 }
 
-/// A part of a sealed file, as errors and figures name it.
+/// A section of a segment file, as named in errors and statistics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Section {
     /// The first 64 bytes.
@@ -108,23 +109,23 @@ pub enum Section {
     Records,
     /// Blocks of state rows.
     Delta,
-    /// Where the blocks of records are.
+    /// The index of the record blocks.
     BlockIndex,
     /// Filters over the message ids of each block of records.
     IdFilter,
-    /// A row a conversation.
+    /// One row per conversation.
     Directory,
-    /// Where groups of rows of the directory begin.
+    /// The offsets of the directory's row groups.
     DirectoryRestarts,
-    /// Where the blocks of state rows are.
+    /// The index of the state row blocks.
     DeltaIndex,
-    /// Where the entries of the delta index begin.
+    /// The offsets of the delta index's entries.
     DeltaRestarts,
     /// Filters over the keys of each block of state rows.
     DeltaFilter,
-    /// A row for every conversation up to here.
+    /// One row for every conversation up to and including this segment.
     Heads,
-    /// Where groups of rows of the heads table begin.
+    /// The offsets of the heads table's row groups.
     HeadsRestarts,
     /// The last 1,024 bytes.
     Footer,
@@ -193,7 +194,7 @@ impl Span {
         bytes
     }
 
-    /// Reads a header back.
+    /// Decodes a header.
     pub(super) fn from_header(path: &str, bytes: &[u8; HEADER_BYTES]) -> Result<Span> {
         let not_ours = |what: &str| Error::NotOurs { path: path.to_owned(), what: what.to_owned() };
         if &bytes[..8] != MAGIC {
@@ -219,7 +220,7 @@ impl Span {
         })
     }
 
-    /// What block CRCs are seeded with, so that a block of another segment never verifies in this one.
+    /// The seed of block CRCs, so that a block from another segment never verifies in this one.
     pub(super) fn seed(&self) -> u64 {
         xxh3_64(&self.header())
     }
@@ -235,20 +236,20 @@ pub fn shard_dir(shard: ShardId) -> String {
     format!("segments/{:05}", shard.0)
 }
 
-/// A segment's file name: the seals in it, its level, and the beginning of its identity, so that a rewrite of the same
-/// seals has another name.
+/// A segment's file name: its seals, its level and a prefix of its identity, so that a rewrite of the same seals gets a
+/// different name.
 pub fn file_name(span: &Span, identity: &Identity) -> String {
     let start: String = identity.0[..8].iter().map(|byte| format!("{byte:02x}")).collect();
     format!("{:010}-{:010}.{}.{start}.segment", span.first.0, span.last.0, span.level)
 }
 
-/// What a file is called while it is made. Whatever ends like this is removed at start.
+/// The suffix of a file that is being written. Such files are removed at startup.
 pub(crate) const UNFINISHED: &str = ".tmp";
 
-/// How final names of segments end.
+/// The suffix of a finished segment.
 pub(crate) const FINISHED: &str = ".segment";
 
-/// Where a segment is written before it gets its name.
+/// The temporary path of a segment that is being written.
 pub(super) fn unfinished_path(span: &Span) -> String {
     format!("{}/{:010}-{:010}.{}{UNFINISHED}", shard_dir(span.shard), span.first.0, span.last.0, span.level)
 }

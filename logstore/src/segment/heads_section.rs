@@ -1,6 +1,6 @@
-//! Writing the heads table of a merge: the table before it, overlaid with the conversations of this segment.
+//! Writes the heads table of a merge: the previous table, overlaid with the conversations of this segment.
 //!
-//! What always holds: rows are sorted and one a conversation; a row of this segment replaces an older one.
+//! Invariants: rows are sorted, with one per conversation. A row from this segment replaces an older one.
 
 use std::iter::Peekable;
 
@@ -24,7 +24,7 @@ impl<'a> HeadsSection<'a> {
         HeadsSection { carried: carried.peekable(), table }
     }
 
-    /// Adds the head of a conversation of this segment, after those carried over that sort before it.
+    /// Adds the head of a conversation in this segment, after the carried-over rows that sort before it.
     pub(super) fn push(&mut self, row: &HeadRow) -> Result<()> {
         while let Some(older) = self.next_carried(Some(row))? {
             if older.conversation != row.conversation {
@@ -34,7 +34,7 @@ impl<'a> HeadsSection<'a> {
         self.write(row)
     }
 
-    /// Adds what is left to carry over, and the table to the file; states how many rows it has.
+    /// Adds the remaining carried-over rows and writes the table to the file. Also returns its row count.
     pub(super) fn finish(mut self, out: &mut Output<'_>) -> Result<([Placed; 2], u64)> {
         while let Some(older) = self.next_carried(None)? {
             self.write(&older)?;
@@ -43,7 +43,7 @@ impl<'a> HeadsSection<'a> {
         Ok(([self.table.rows.finish(out)?, self.table.restarts.finish(out)?], rows))
     }
 
-    /// The next row carried over that is not behind `upto`.
+    /// The next carried-over row that does not sort after `upto`.
     fn next_carried(&mut self, upto: Option<&HeadRow>) -> Result<Option<HeadRow>> {
         let upto = upto.map(|row| key(row.conversation));
         let is_next = |row: &Result<HeadRow>| match (row, upto) {

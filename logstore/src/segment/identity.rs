@@ -1,6 +1,6 @@
-//! The canonical content of a segment, and the hash that names it.
+//! A segment's identity: the hash of its canonical content.
 //!
-//! What is hashed, in this order (integers little-endian, conversations big-endian as everywhere):
+//! The following is hashed, in this order (integers are little-endian; conversations are big-endian, as everywhere):
 //!
 //! ```text
 //! "SKEIN SEGMENT CONTENT 1" | shard u16 | first u64 | last u64 | after u64 | upto u64
@@ -10,16 +10,17 @@
 //! delta:    3 | key length u32 | key | 0 for a tombstone, else 1 | value length u32 | value
 //! ```
 //!
-//! What always holds: neither compression, nor the size of blocks, nor the level, nor how the content was handed over changes it.
+//! Invariant: the identity does not depend on compression, block size, level, or how the content was supplied.
 
 use super::delta::DeltaRow;
 use super::format::{Identity, Span};
 use super::record::{Item, SealedRecord, TrimmedRange};
 
-/// BLAKE3 is several times faster on long pieces than on a record at a time, and fastest on powers of two that follow each other.
+/// BLAKE3 is several times faster on large chunks than on single records, and fastest on consecutive chunks whose size
+/// is a power of two.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Hashes content as it passes.
+/// Hashes content incrementally.
 pub(super) struct IdentityHasher {
     hasher: blake3::Hasher,
     piece: Vec<u8>,

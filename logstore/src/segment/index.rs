@@ -1,4 +1,4 @@
-//! Where blocks are, and what they begin with.
+//! The block indexes: the location and first key of each block.
 //!
 //! ```text
 //! an entry of the block index, 54 bytes:
@@ -16,9 +16,10 @@
 //!  +--------+-------+------+-------------+------------------+
 //! ```
 //!
-//! A block's filter goes from its line to that of the next entry, or to the end.
+//! A block's filter extends from its filter line to that of the next entry, or to the end of the section.
 //!
-//! What always holds: entries rise strictly by what they begin with; readers take any bytes and never leave them.
+//! Invariants: entries are strictly increasing by first key. Readers accept arbitrary bytes and never read out of
+//! bounds.
 
 use super::format::{KEY_BYTES, Key, key, u32_at, u64_at};
 use super::paged::Paged;
@@ -33,19 +34,19 @@ const ENTRIES_PER_PAGE: usize = 75;
 /// Key, first seq and time of an entry.
 type Fence = [u8; SORTED_BYTES + 8];
 
-/// Where a block lies in the file.
+/// The location of a block in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BlockPlace {
     pub(super) offset: u64,
     pub(super) bytes: u32,
 }
 
-/// A block of records.
+/// The index entry of a record block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BlockEntry {
     pub(super) key: Key,
     pub(super) first: SeqId,
-    /// The first item's; those of one conversation never fall.
+    /// The time of the first item. Within a conversation, times never decrease.
     pub(super) time: TimeMs,
     pub(super) place: BlockPlace,
     pub(super) ids: u32,
@@ -79,7 +80,7 @@ impl BlockEntry {
     }
 }
 
-/// The block index and its filters. In memory is what each page of entries begins with.
+/// The block index and its filters. The first key of each page of entries is kept in memory.
 pub(super) struct BlockIndex {
     entries: Paged,
     fences: Box<[Fence]>,
@@ -87,10 +88,10 @@ pub(super) struct BlockIndex {
 }
 
 impl BlockIndex {
-    /// Whole entries to a page.
+    /// The page size, chosen so that a page holds whole entries.
     pub(super) const PAGE_BYTES: usize = ENTRIES_PER_PAGE * ENTRY_BYTES;
 
-    /// Takes in the sections; `check` sees every entry, and says whether it can be one.
+    /// Loads the index from its sections. `check` is called for every entry and returns whether it is valid.
     pub(super) fn new(entries: Paged, filter: Paged, mut check: impl FnMut(&BlockEntry) -> bool) -> Result<BlockIndex> {
         let mut fences = Vec::new();
         let (mut piece, mut at) = (Vec::new(), 0);
@@ -124,8 +125,8 @@ impl BlockIndex {
         Ok(begins + self.count_after(begins, |entry| entry[..SORTED_BYTES] <= wanted[..])?)
     }
 
-    /// The last block of a conversation that begins before a time, or the one the conversation begins in: nothing of it
-    /// before that block is as late.
+    /// The last block of a conversation that begins before `time`, or else the conversation's first block. All of the
+    /// conversation's records in earlier blocks are older than `time`.
     pub(super) fn block_since(&self, conversation: ConversationId, begins: u32, time: TimeMs) -> Result<u32> {
         let key = key(conversation);
         let is_before = |entry: &Fence| entry[..KEY_BYTES] == key && u64_at(entry, SORTED_BYTES) < time.0;
@@ -139,7 +140,7 @@ impl BlockIndex {
         super::filter::may_hold(&self.filter, entry.filter_line, next, hash)
     }
 
-    /// How many of the entries after one `is_before` admits; those it admits come before all others. Reads one page.
+    /// Counts the entries after `entry` that satisfy `is_before`. Those must precede all others. Reads one page.
     fn count_after(&self, entry: u32, is_before: impl Fn(&Fence) -> bool) -> Result<u32> {
         let from = (entry as usize + 1).min(self.len() as usize);
         let page = from / ENTRIES_PER_PAGE;
@@ -158,7 +159,7 @@ fn fence(entry: &[u8; ENTRY_BYTES]) -> Fence {
     *entry.first_chunk().expect("a fence is the beginning of an entry")
 }
 
-/// A block of state rows.
+/// The index entry of a block of state rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct DeltaEntry<'a> {
     pub(super) place: BlockPlace,
@@ -207,7 +208,7 @@ impl DeltaIndex {
         })
     }
 
-    /// The block that holds a key if any does; `None` if the bytes make no sense.
+    /// The only block that can hold a key. Returns `None` if the index is malformed.
     pub(super) fn block_of(&self, key: &[u8]) -> Option<Option<u32>> {
         let (mut low, mut high) = (0, self.len());
         while low < high {
@@ -224,7 +225,7 @@ impl DeltaIndex {
         super::filter::may_hold(&self.filter, entry.filter_line, next, hash)
     }
 
-    /// The same as far as memory has it: `true` where the file would have to be asked.
+    /// Like `may_hold`, but uses only data in memory, and returns `true` if a file read would be needed.
     pub(super) fn may_hold_as_known(&self, block: u32, hash: u64) -> bool {
         self.filter.whole().is_none() || self.may_hold(block, hash).unwrap_or(true)
     }

@@ -1,19 +1,19 @@
-//! What is said of a segment without reading it, and the sizes of what is made.
+//! Segment metadata that is available without reading the segment, and the options for building one.
 
 use super::footer::{Counts, Footer};
 use super::format::{Identity, SegmentId, Span, file_name, shard_dir};
 use crate::id::TimeMs;
 
-/// What a segment holds and where, as its footer and the manifest state it.
+/// A segment's metadata, as recorded in its footer and in the manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentInfo {
-    /// What it holds of which log.
+    /// The part of the shard's log that it covers.
     pub span: Span,
-    /// Its content.
+    /// Its content hash.
     pub identity: Identity,
     /// The length of its file.
     pub file_bytes: u64,
-    /// How much of what it holds.
+    /// Counts of its contents.
     pub counts: Counts,
     /// The log's time at its last Seal.
     pub log_time: TimeMs,
@@ -36,7 +36,7 @@ impl SegmentInfo {
         }
     }
 
-    /// Its name among the segments of its shard.
+    /// Its id among the segments of its shard.
     pub fn id(&self) -> SegmentId {
         let Span { first, last, level, .. } = self.span;
         SegmentId { first, last, level, identity: self.identity }
@@ -48,19 +48,19 @@ impl SegmentInfo {
     }
 }
 
-/// How a file is made. Content and identity do not depend on it.
+/// Options for building a segment file. Content and identity do not depend on them.
 #[derive(Clone, Debug)]
 pub struct BuildOptions {
-    /// A block of records ends before it would be longer than this, uncompressed; between conversations it ends at half of
-    /// it. Two reads of it are one page; smaller ones compress worse.
+    /// The maximum uncompressed size of a record block. At a conversation boundary, a block ends at half this size. One
+    /// page of history takes two block reads; smaller blocks compress worse.
     pub block_bytes: usize,
-    /// A block of state rows ends before it would be longer than this, uncompressed: a look-up wants one row.
+    /// The maximum uncompressed size of a block of state rows. A lookup needs only one row.
     pub delta_block_bytes: usize,
-    /// How hard zstd tries. 1 is several times faster than what follows, and chat gains little by more.
+    /// The zstd compression level. Level 1 is several times faster than higher levels, which gain little on chat data.
     pub zstd_level: i32,
-    /// What each of nine sections may take of memory before it continues in a temporary file.
+    /// The memory that each of nine sections may use before it spills to a temporary file.
     pub spool_bytes: usize,
-    /// A sync is asked for after so many bytes, so that the last one is not a burst.
+    /// The file is synced after this many bytes, so that the final sync is not one large burst.
     pub sync_bytes: u64,
 }
 

@@ -1,35 +1,35 @@
-//! What may be sealed: the order and the bounds that a builder insists on.
+//! Validation of a segment builder's input: order and limits.
 //!
-//! What always holds: an item that passed follows the one before without a gap, within its conversation or as the first of a
-//! later one; nothing that a reader would have to doubt gets into a file.
+//! Invariants: an accepted item either follows the previous one without a gap in the same conversation, or is the first
+//! of a later conversation. Nothing that a reader would have to reject is written to a file.
 
 use super::delta::{DeltaRow, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use super::format::{Span, key};
 use super::record::{BODY_BYTES_MAX, Item};
 use crate::id::{ConversationId, LogIndex, Ordinal, SegmentOrdinal, SeqId};
 
-/// Why something cannot be sealed.
+/// The reason some input cannot be sealed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InputError {
-    /// A range of seals or of entries that ends before it begins, or a level 0 of several seals.
+    /// A range of seals or entries that ends before it begins, or a level 0 segment with several seals.
     #[error("seals {first} to {last}, entries after {after} up to {upto}: not a span")]
     BadSpan {
         /// The first seal.
         first: SegmentOrdinal,
         /// The last seal.
         last: SegmentOrdinal,
-        /// Entries above this one.
+        /// The range starts after this entry.
         after: LogIndex,
         /// The last entry.
         upto: LogIndex,
     },
-    /// A conversation that belongs before the one that came last.
+    /// A conversation that sorts before the previous one.
     #[error("conversation {conversation} comes after {last}, which sorts behind it")]
     Unsorted {
-        /// The one that came too late.
+        /// The conversation that is out of order.
         conversation: ConversationId,
-        /// The one before it.
+        /// The previous conversation.
         last: ConversationId,
     },
     /// A seq_id that does not follow the one before.
@@ -37,21 +37,21 @@ pub enum InputError {
     Hole {
         /// The conversation.
         conversation: ConversationId,
-        /// What follows the last one.
+        /// The expected seq.
         expected: SeqId,
-        /// What came.
+        /// The actual seq.
         found: SeqId,
     },
-    /// A count of messages that does not follow the one before.
+    /// An ordinal (message count) that does not follow from the previous one.
     #[error("conversation {conversation}, seq {seq}: {found} countable messages before it where {expected} were")]
     WrongOrdinal {
         /// The conversation.
         conversation: ConversationId,
         /// The record.
         seq: SeqId,
-        /// As of the record before.
+        /// The count according to the previous record.
         expected: Ordinal,
-        /// As of this record.
+        /// The count according to this record.
         found: Ordinal,
     },
     /// A time or log index below that of the record before.
@@ -64,7 +64,7 @@ pub enum InputError {
         /// "time" or "log index".
         what: &'static str,
     },
-    /// A record of another range of entries.
+    /// A record outside the segment's range of entries.
     #[error("conversation {conversation}, seq {seq}: entry {index} is outside the segment's range")]
     OutsideRange {
         /// The conversation.
@@ -74,23 +74,23 @@ pub enum InputError {
         /// Its entry.
         index: LogIndex,
     },
-    /// More bytes than a file may hold in one piece.
+    /// A body, key or value that exceeds its size limit.
     #[error("{what} of {bytes} bytes: the limit is {limit}")]
     TooLarge {
-        /// What is too large.
+        /// The kind of item that is too large.
         what: &'static str,
-        /// How large it is.
+        /// Its size.
         bytes: u64,
-        /// What is allowed.
+        /// The limit.
         limit: u64,
     },
-    /// A key that does not sort after the one before, or is the same.
+    /// A key that does not sort strictly after the previous one.
     #[error("state row {key}: does not sort after the row before")]
     UnsortedKey {
         /// The key, as hex.
         key: String,
     },
-    /// A record or head after what is written behind records.
+    /// A record or head that was added after the sections that follow the records.
     #[error("{0} after what belongs behind them")]
     Late(&'static str),
     /// A previous segment that is not before this one.
@@ -98,12 +98,12 @@ pub enum InputError {
     NotBefore {
         /// The conversation.
         conversation: ConversationId,
-        /// What was said to be its previous segment.
+        /// The seal given as its previous segment.
         previous: SegmentOrdinal,
     },
 }
 
-/// Looks at items as they come.
+/// Validates the order of items as they arrive.
 pub(super) struct ItemOrder {
     span: Span,
     last: Option<Last>,
@@ -127,7 +127,7 @@ impl ItemOrder {
         Ok(ItemOrder { span, last: None })
     }
 
-    /// Accepts the next item or says what is wrong with it.
+    /// Validates the next item.
     pub(super) fn check(&mut self, item: &Item) -> Result<(), InputError> {
         let conversation = item.conversation();
         match &self.last {
@@ -185,7 +185,7 @@ fn follows(last: &Last, item: &Item) -> Result<(), InputError> {
     Ok(())
 }
 
-/// Accepts a state row that follows `last`, or says what is wrong with it.
+/// Validates a state row that follows the key `last`.
 pub(super) fn check_row(row: &DeltaRow, last: Option<&[u8]>) -> Result<(), InputError> {
     if last.is_some_and(|last| row.key[..] <= *last) {
         let key = row.key.iter().map(|byte| format!("{byte:02x}")).collect();

@@ -1,6 +1,6 @@
-//! A segment from end to end: for verification, merges, export and rebuilds.
+//! Full scans of a segment, for verification, merges, export and rebuilds.
 //!
-//! What always holds: one block is in memory at a time, past the cache; after an error nothing more comes.
+//! Invariants: one block is in memory at a time, and the cache is bypassed. The iteration ends after an error.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,16 +27,16 @@ impl Segment {
         self.delta_rows_from(&[])
     }
 
-    /// The rows of the state delta that are in the block of a key and after it: all rows from that key on, and at most a block of
-    /// earlier ones.
+    /// The rows of the state delta, starting at the block that would hold `key`. This yields all rows from that key on,
+    /// and at most one block of earlier rows.
     pub fn delta_rows_from(self: &Arc<Self>, key: &[u8]) -> DeltaRows {
         let blocks = self.delta_index().len();
-        // An index that makes no sense is found out by reading from its beginning.
+        // If the index is malformed, scanning from the start will detect it.
         let first = self.delta_index().block_of(key).flatten().unwrap_or(0);
         DeltaRows { segment: self.clone(), blocks, next_block: first, rows: None, from: Bytes::new(), cached: false }
     }
 
-    /// The rows of the state delta whose keys are `from` or above, in the order of keys; blocks come through the cache.
+    /// The rows of the state delta with keys at or above `from`, in key order. Blocks are read through the cache.
     pub fn delta_rows_at(self: &Arc<Self>, from: &[u8]) -> Result<DeltaRows> {
         let index = self.delta_index();
         let block = index.block_of(from).ok_or_else(|| self.rot_in(Section::DeltaIndex))?;
@@ -94,7 +94,7 @@ pub struct DeltaRows {
     blocks: u32,
     next_block: u32,
     rows: Option<delta::DeltaRows>,
-    /// Rows below it are passed over: they can only be in the first block.
+    /// Rows below this key are skipped. They can only be in the first block.
     from: Bytes,
     cached: bool,
 }

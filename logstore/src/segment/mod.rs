@@ -1,12 +1,15 @@
-//! Sealed files: immutable, sorted, self-contained.
+//! Segments: immutable, sorted, self-contained files of sealed data.
 //!
-//! A segment holds one range of one shard's log: its records sorted by (bucket, conversation, seq), and the rows of state that
-//! changed in it, with their values as of its end. It is written once, from front to back ([`SegmentBuilder`]), and read
-//! by conversation or from end to end ([`Segment`]). Its identity is that of its content: replicas may hold other
-//! bytes, never other content.
+//! A segment covers one range of one shard's log. It holds the records of that range, sorted by (bucket, conversation,
+//! seq), and the state rows that changed in it, with their values as of its end. It is written once, sequentially
+//! ([`SegmentBuilder`]), and read by conversation or in a full scan ([`Segment`]). Its identity is the hash of its
+//! content: the files of two replicas may differ, but their content never does.
 //!
-//! What always holds: nothing of a file is believed before it was verified; what does not verify is named as rot and nothing
-//! else is affected; nothing is mapped.
+//! Invariants:
+//!
+//! - No part of a file is trusted before it is verified.
+//! - A part that does not verify is reported as corruption, and the rest is unaffected.
+//! - Files are never memory-mapped.
 
 mod block;
 mod builder;

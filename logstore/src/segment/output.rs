@@ -1,7 +1,7 @@
-//! Writing a file from its first byte to its last, and the sections that are gathered beside it.
+//! Sequential writing of a segment file, and spooling of the sections that are collected meanwhile.
 //!
-//! What always holds: bytes reach the file in pieces of a bounded size, each announced to the pace before it is written;
-//! a section that grows beyond its share of memory continues in a temporary file; temporary files end in `.tmp`.
+//! Invariants: data is written in chunks of bounded size, and the pacing callback is called before each. A section that
+//! outgrows its memory allowance spills to a temporary file. Temporary files end in `.tmp`.
 
 use std::sync::Arc;
 
@@ -10,13 +10,13 @@ use super::format::Section;
 use crate::Result;
 use crate::io::{Context, DataFile, Disk, read_full};
 
-/// Large enough that a write is worth its call, small enough that a pace can spread it.
+/// Large enough to justify a system call, and small enough for pacing to spread the writes.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// Told how many bytes are about to be written; may wait.
+/// The pacing callback. It receives the number of bytes about to be written, and may block.
 pub type Pace<'a> = dyn FnMut(u64) + 'a;
 
-/// The name of a file that is not complete; it goes when this is dropped, unless the file was renamed.
+/// The name of an incomplete file. The file is removed on drop unless it was renamed.
 pub(super) struct Unfinished {
     disk: Arc<dyn Disk>,
     pub(super) path: String,
@@ -24,7 +24,7 @@ pub(super) struct Unfinished {
 }
 
 impl Unfinished {
-    /// Creates the file, in place of a leftover of the same name.
+    /// Creates the file, replacing any leftover of the same name.
     fn create(disk: &Arc<dyn Disk>, path: &str) -> Result<(Arc<dyn DataFile>, Unfinished)> {
         let create = || match disk.create(path) {
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
@@ -55,7 +55,7 @@ impl Drop for Unfinished {
     }
 }
 
-/// A file that is being written from front to back.
+/// A file that is being written sequentially.
 pub(super) struct Output<'a> {
     file: Arc<dyn DataFile>,
     name: Unfinished,
@@ -67,7 +67,7 @@ pub(super) struct Output<'a> {
 }
 
 impl<'a> Output<'a> {
-    /// Begins a file at `path`, in place of a leftover of the same name; a sync is asked for every `sync_bytes`.
+    /// Creates a file at `path`, replacing any leftover of the same name. It is synced every `sync_bytes`.
     pub(super) fn create(
         disk: &Arc<dyn Disk>,
         path: &str,
@@ -79,7 +79,7 @@ impl<'a> Output<'a> {
         Ok(Output { file, name, buffer, flushed: 0, synced: 0, sync_bytes, pace })
     }
 
-    /// Where the next byte goes.
+    /// The offset of the next byte.
     pub(super) fn offset(&self) -> u64 {
         self.flushed + self.buffer.len() as u64
     }
@@ -96,7 +96,7 @@ impl<'a> Output<'a> {
         Ok(())
     }
 
-    /// Writes what is buffered and makes the file durable; gives its length, and its name to be changed.
+    /// Flushes the buffer and syncs the file. Returns its length and the handle for renaming it.
     pub(super) fn finish(mut self) -> Result<(u64, Unfinished)> {
         self.flush()?;
         self.file.sync_data().context("sync", &self.name.path)?;
@@ -108,7 +108,7 @@ impl<'a> Output<'a> {
         self.file.write_at(&self.buffer, self.flushed).context("write", &self.name.path)?;
         self.flushed += self.buffer.len() as u64;
         self.buffer.clear();
-        // Little by little, so that the last sync is not one large burst beside the journal's.
+        // Sync incrementally, so that the final sync is not one large burst that competes with the journal.
         if self.flushed - self.synced >= self.sync_bytes {
             self.file.sync_data().context("sync", &self.name.path)?;
             self.synced = self.flushed;
@@ -124,7 +124,7 @@ struct Spilled {
     bytes: u64,
 }
 
-/// A section that is gathered while others are written.
+/// A section that is collected while others are being written.
 pub(super) struct Spool {
     disk: Arc<dyn Disk>,
     path: String,
@@ -133,7 +133,7 @@ pub(super) struct Spool {
     memory_max: usize,
     spilled: Option<Spilled>,
     crc: crc32fast::Hasher,
-    /// How many rows, entries or lines; kept by who pushes them.
+    /// The number of rows, entries or lines. The caller maintains it.
     pub(super) count: u64,
 }
 
@@ -200,7 +200,8 @@ impl Spilled {
     }
 }
 
-/// The beginning of a section's CRC: another section, or that of another segment, does not verify in its place.
+/// The initial state of a section's CRC. It ensures that another section, or the same section of another segment, does
+/// not verify in its place.
 pub(super) fn section_crc(section: Section, seed: u64) -> crc32fast::Hasher {
     let mut crc = crc32fast::Hasher::new();
     crc.update(&seed.to_le_bytes());

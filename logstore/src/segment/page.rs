@@ -1,7 +1,11 @@
-//! Part of a conversation: a page of history, or the record with a message id.
+//! Reads part of a conversation from a segment: a page of history, or the record with a given message id.
 //!
-//! What always holds: records come in the order of seq; a page says for which seqs it is complete, so that a record that is
-//! not in it is trimmed or does not exist; at least one record comes if any is wanted, however large.
+//! Invariants:
+//!
+//! - Records are returned in seq order.
+//! - A page gives the range of seqs for which it is complete. A record in that range that is not in the page is trimmed
+//!   or does not exist.
+//! - If any record is requested, at least one is returned, however large.
 
 use super::Segment;
 use super::directory::DirectoryRow;
@@ -12,10 +16,10 @@ use super::records::Malformed;
 use crate::Result;
 use crate::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
 
-/// Room is made at once for a page; what is longer grows.
+/// The maximum number of items preallocated for a page. Longer pages grow as needed.
 const ITEMS_RESERVED_MAX: u64 = 64;
 
-/// At which end of the wanted range a page begins.
+/// The end of the requested range at which a page begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PageEnd {
     /// At the first seq, upwards.
@@ -24,7 +28,7 @@ pub enum PageEnd {
     Newest,
 }
 
-/// What is wanted of a conversation.
+/// A request for a page of a conversation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageRequest {
     /// The conversation.
@@ -33,25 +37,26 @@ pub struct PageRequest {
     pub first: SeqId,
     /// The last seq wanted.
     pub last: SeqId,
-    /// Where to begin.
+    /// The end to start from.
     pub from: PageEnd,
-    /// No more records than this; trimmed ones count.
+    /// The maximum number of records, counting trimmed ones.
     pub records_max: u64,
-    /// No more bytes of bodies than this, unless the first record alone has more.
+    /// The maximum total size of bodies, unless the first record alone is larger.
     pub bytes_max: usize,
 }
 
-/// What was found, ascending.
+/// A page of records in ascending order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
     /// The records.
     pub records: Vec<SealedRecord>,
-    /// The seqs for which that is all there is, first and last; `None` if nothing of what was wanted is here.
+    /// The first and last seq of the range for which the page is complete; `None` if none of the requested range is
+    /// here.
     pub complete: Option<(SeqId, SeqId)>,
 }
 
 impl PageRequest {
-    /// The first and the last seq that a page of this many records reaches; `None` if there is none.
+    /// The first and last seq that a page of `records_max` records covers; `None` if the range is empty.
     pub(crate) fn bounds(&self, held: (SeqId, SeqId)) -> Option<(SeqId, SeqId)> {
         let (first, last) = (self.first.max(held.0), self.last.min(held.1));
         let reach = self.records_max.checked_sub(1)?;
@@ -65,7 +70,7 @@ impl PageRequest {
     }
 }
 
-/// Fills a page from one segment after the other.
+/// Fills a page from successive segments.
 pub(crate) struct PageFill {
     records: Vec<SealedRecord>,
     bytes: usize,
@@ -79,7 +84,7 @@ impl PageFill {
         PageFill { records: Vec::new(), bytes: 0, bytes_max, complete: None, is_full: false }
     }
 
-    /// Makes room for so many records.
+    /// Reserves capacity for `records` more records.
     fn reserve(&mut self, records: usize) {
         self.records.reserve(records);
     }
@@ -88,7 +93,7 @@ impl PageFill {
         self.is_full
     }
 
-    /// The page; records were added from the end that was asked for.
+    /// Returns the page. `from` is the end from which the records were added.
     pub(crate) fn finish(mut self, from: PageEnd) -> Page {
         if from == PageEnd::Newest {
             self.records.reverse();
@@ -96,7 +101,7 @@ impl PageFill {
         Page { records: self.records, complete: self.complete }
     }
 
-    /// Adds an item that lies next to the others, cut to `first..=last`, unless it is too much.
+    /// Adds an item adjacent to the previous ones, clipped to `first..=last`, unless it would exceed the byte limit.
     fn add(&mut self, item: Item, first: SeqId, last: SeqId) {
         let range = (item.first().max(first), item.last().min(last));
         if let Item::Record(record) = item {
@@ -114,7 +119,7 @@ impl PageFill {
 }
 
 impl Segment {
-    /// A page of what this segment holds of a conversation.
+    /// Reads a page of a conversation from this segment.
     pub fn page(&self, request: &PageRequest) -> Result<Page> {
         let mut fill = PageFill::new(request.bytes_max);
         if let Some(row) = self.find(request.conversation)?
@@ -125,7 +130,7 @@ impl Segment {
         Ok(fill.finish(request.from))
     }
 
-    /// Adds the records of `first..=last`, which the row says are here, from the end asked for.
+    /// Adds the records `first..=last`, which are in this segment according to `row`, starting at the requested end.
     pub(crate) fn fill(
         &self,
         row: &DirectoryRow,
@@ -186,7 +191,7 @@ impl Segment {
         for number in (lowest..=highest).rev() {
             let block = self.record_block(number)?;
             let mut run = self.run(row, number, &block, first)?;
-            // A range of seqs is not always that long: trimmed ones, and those of other blocks.
+            // There may be fewer items than seqs in the range: some are trimmed, and some are in other blocks.
             let wanted = last.0.saturating_sub(first.0).saturating_add(1).min(ITEMS_RESERVED_MAX) as usize;
             let mut items = Vec::with_capacity(wanted);
             while let Some(item) = run.next().map_err(|Malformed| self.rot_in_block(number))? {
@@ -208,13 +213,13 @@ impl Segment {
         Ok(())
     }
 
-    /// Whether a block begins with more of a conversation.
+    /// Whether block `number` begins with a continuation of the conversation.
     fn continues(&self, row: &DirectoryRow, number: u32) -> Result<bool> {
         let entry = self.block_index().get(number)?;
         Ok(entry.is_some_and(|entry| entry.key == key(row.conversation)))
     }
 
-    /// The record with a message id, among those of a time not before `not_before`.
+    /// Finds the record with a message id, among those whose time is at least `not_before`.
     pub fn find_id(
         &self,
         conversation: ConversationId,

@@ -1,9 +1,15 @@
-//! A section that is not blocks: verified whole at open, and read again a page at a time (docs/decisions/0006).
+//! Paged access to the sections that do not consist of blocks. Such a section is verified in full at open, and later
+//! read one page at a time (docs/decisions/0006).
 //!
-//! What always holds: nothing is mapped, so a file that somebody cuts and a medium that fails are errors of the read that meets them, with
-//! file and offset; every page that is read has the CRC that it had when the section was verified, so that what
-//! rots after that is found too. Of a section that is read in pages four bytes a page stay in memory, and pages in the block cache as
-//! it has room; small sections, and those that say where in another one to look, stay whole.
+//! Invariants:
+//!
+//! - Nothing is memory-mapped, so a truncated file or a failing device causes an ordinary read error that names the
+//!   file and offset.
+//! - Every page read is checked against the CRC it had when the section was verified, so later corruption is detected
+//!   too.
+//!
+//! A paged section keeps four bytes per page in memory, and its pages are kept in the block cache as space allows.
+//! Small sections, and those that index another section, stay in memory entirely.
 
 use std::sync::Arc;
 
@@ -16,24 +22,25 @@ use super::output::section_crc;
 use crate::io::{Context, DataFile, read_full};
 use crate::{Error, Result};
 
-/// What is read at once where nothing says otherwise.
+/// The default page size.
 const PAGE_BYTES: usize = 4096;
-/// Sections up to here stay in memory: to have all of a small segment's there costs as much as its blocks in the cache.
+/// Sections up to this size stay in memory. Keeping all of a small segment's sections costs as much as caching its
+/// blocks.
 const WHOLE_BYTES_MAX: u64 = 16 << 10;
-/// How much is read at once to verify a section, or to read it from end to end.
+/// The read size for verifying or scanning a section.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// The file that sections are in.
+/// The file that contains the sections.
 pub(super) struct Origin {
     pub(super) path: String,
     pub(super) file: Arc<dyn DataFile>,
     pub(super) span: Span,
     pub(super) cache: Arc<BlockCache>,
-    /// What the cache knows the file by.
+    /// The file's id in the cache.
     pub(super) number: u64,
 }
 
-/// One section of it.
+/// One section of a segment file.
 pub(super) struct Paged {
     origin: Arc<Origin>,
     placed: Placed,
@@ -43,17 +50,17 @@ pub(super) struct Paged {
 
 enum Kept {
     Whole(Box<[u8]>),
-    /// Of each page.
+    /// The CRC of each page.
     Crcs(Box<[u32]>),
 }
 
 impl Paged {
-    /// Reads a section from end to end and compares its CRC.
+    /// Reads a whole section and checks its CRC.
     pub(super) fn open(origin: &Arc<Origin>, placed: Placed, seed: u64) -> Result<Paged> {
         Paged::with_pages(origin, placed, seed, PAGE_BYTES)
     }
 
-    /// The same, in pages of so many bytes, at most 4 KiB.
+    /// Like `open`, with pages of `page_bytes`, at most 4 KiB.
     pub(super) fn with_pages(origin: &Arc<Origin>, placed: Placed, seed: u64, page_bytes: usize) -> Result<Paged> {
         debug_assert!(page_bytes <= PAGE_BYTES);
         let is_whole = placed.len <= WHOLE_BYTES_MAX || stays_whole(placed.section, origin.span.level);
@@ -81,12 +88,12 @@ impl Paged {
         Ok(paged)
     }
 
-    /// Bytes in it.
+    /// The section's length in bytes.
     pub(super) fn len(&self) -> u64 {
         self.placed.len
     }
 
-    /// All of it, if it stays in memory.
+    /// The whole section, if it is kept in memory.
     pub(super) fn whole(&self) -> Option<&[u8]> {
         match &self.kept {
             Kept::Whole(bytes) => Some(bytes),
@@ -94,7 +101,7 @@ impl Paged {
         }
     }
 
-    /// Shows `len` bytes from `at` on; `None` if the section does not have them.
+    /// Calls `look` with the `len` bytes at offset `at`. Returns `None` if they are out of bounds.
     pub(super) fn look<T>(&self, at: u64, len: usize, look: impl FnOnce(&[u8]) -> T) -> Result<Option<T>> {
         let end = at.checked_add(len as u64).filter(|end| *end <= self.placed.len);
         let Some(end) = end else { return Ok(None) };
@@ -115,7 +122,7 @@ impl Paged {
         Ok(Some(look(&bytes[skip..skip + len])))
     }
 
-    /// A page through the cache; the section has it.
+    /// Reads a page through the cache. The page must exist.
     fn page(&self, number: u64, crcs: &[u32]) -> Result<Bytes> {
         let Origin { cache, number: segment, .. } = &*self.origin;
         let id = BlockId { segment: *segment, section: self.placed.section, number: number as u32 };
@@ -127,7 +134,8 @@ impl Paged {
         })
     }
 
-    /// Adds the bytes from `at` on, which must be where a page begins, to `out`: as many pages as make a piece; none at the end.
+    /// Appends one chunk of pages to `out`, starting at `at`, which must be a page boundary. Appends nothing at the end
+    /// of the section.
     pub(super) fn read_piece(&self, at: u64, out: &mut Vec<u8>) -> Result<usize> {
         let piece_bytes = PIECE_BYTES / self.page_bytes * self.page_bytes;
         let len = self.placed.len.saturating_sub(at).min(piece_bytes as u64) as usize;
@@ -142,7 +150,7 @@ impl Paged {
         Ok(len)
     }
 
-    /// It verified, but makes no sense.
+    /// The error for a section that passes its checksum but is malformed.
     pub(super) fn senseless(&self) -> Error {
         self.rot(0, "it verifies, but makes no sense")
     }
@@ -172,9 +180,10 @@ impl Paged {
     }
 }
 
-/// Restarts and the delta index say which page of another section, or which block, to read: with them in memory that is one read. They take
-/// 1.5 bytes a conversation and about 0.1 % of what state rows take. Filters over the keys of a seal's rows, which the state store has
-/// not absorbed, are asked by every look at a row that is not in memory, one seal after the other.
+/// Whether a section is always kept in memory. Restart points and the delta index locate a page of another section or a
+/// block, so with them in memory a lookup takes one read. They take 1.5 bytes per conversation and about 0.1 % of the
+/// size of the state rows. The key filters of level 0 segments, whose rows the state store has not absorbed, are
+/// checked one seal after another by every lookup of a row that is not in memory.
 fn stays_whole(section: Section, level: Level) -> bool {
     match section {
         Section::DirectoryRestarts | Section::HeadsRestarts | Section::DeltaIndex | Section::DeltaRestarts => true,

@@ -1,8 +1,11 @@
-//! A segment as it is read: verified at open, looked up where it lies, blocks through the cache.
+//! The segment reader. A segment is verified at open and queried in place, and its blocks are read through the cache.
 //!
-//! What always holds: header, footer and every section that is not blocks were read and verified before anything is looked up;
-//! no length or place from the file is used before it was checked; lookups may read (see `paged.rs`), so they are made off the async
-//! workers; the file stays until the last user is gone, and goes then if it was to be removed.
+//! Invariants:
+//!
+//! - The header, the footer and all non-block sections are read and verified before any lookup.
+//! - No length or offset from the file is used before it is checked.
+//! - Lookups may read from disk (see `paged.rs`), so they are not made on async workers.
+//! - The file is kept until its last user is gone, and is then deleted if it was marked for removal.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -72,12 +75,12 @@ impl Segment {
         Ok(segment)
     }
 
-    /// What it holds.
+    /// Its metadata.
     pub fn info(&self) -> &SegmentInfo {
         &self.info
     }
 
-    /// What it holds of which log.
+    /// The part of the shard's log that it covers.
     pub fn span(&self) -> Span {
         self.info.span
     }
@@ -87,12 +90,13 @@ impl Segment {
         &self.origin.path
     }
 
-    /// Bytes of its file as they lie there, from `offset` on: fewer than asked for only at its end. For whoever copies it.
+    /// Reads raw bytes of the file at `offset`, for copying it. Returns fewer than requested only at the end of the
+    /// file.
     pub fn read_file(&self, offset: u64, buffer: &mut [u8]) -> Result<usize> {
         read_full(&*self.origin.file, buffer, offset).context("read", &self.origin.path)
     }
 
-    /// Its parts between header and footer: which, from which byte on, how many bytes.
+    /// The sections between header and footer, as (section, offset, length).
     pub fn sections(&self) -> impl Iterator<Item = (Section, u64, u64)> + '_ {
         self.footer.sections.iter().map(|placed| (placed.section, placed.offset, placed.len))
     }
@@ -102,7 +106,7 @@ impl Segment {
         self.is_doomed.store(true, Ordering::Relaxed);
     }
 
-    /// What the segment holds of a conversation.
+    /// The directory row of a conversation.
     pub fn find(&self, conversation: ConversationId) -> Result<Option<DirectoryRow>> {
         self.directory.find(conversation, |fields| self.directory_row(conversation, fields))
     }
@@ -118,7 +122,8 @@ impl Segment {
         self.info.counts.heads.is_some()
     }
 
-    /// A conversation's newest record up to here, if the segment has a heads table and the conversation a record.
+    /// A conversation's newest record up to this segment. Returns `None` if the segment has no heads table or the
+    /// conversation has no record.
     pub fn head(&self, conversation: ConversationId) -> Result<Option<HeadRow>> {
         self.heads.find(conversation, |fields| HeadRow::decode(conversation, fields))
     }
@@ -129,7 +134,8 @@ impl Segment {
         std::iter::from_fn(move || rows.next(HeadRow::decode))
     }
 
-    /// What the state delta says of a key: `None` if nothing, `Some(None)` that its row is gone. At most one block is read.
+    /// Looks up a key in the state delta. Returns `None` if it is absent, and `Some(None)` if its row was deleted. At
+    /// most one block is read.
     pub fn delta_get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>> {
         let block = self.delta.block_of(key).ok_or_else(|| self.rot_in(Section::DeltaIndex))?;
         let Some(number) = block else { return Ok(None) };
@@ -142,7 +148,8 @@ impl Segment {
         found.map_err(|Malformed| self.rot_at(entry.place, Section::Delta))
     }
 
-    /// Whether the state delta may say something of a key, as far as memory knows; `false` only if it certainly does not. Reads nothing.
+    /// Whether the state delta may contain a key, using only data in memory. Returns `false` only if it certainly does
+    /// not. Performs no I/O.
     pub fn delta_may_hold(&self, key: &[u8]) -> bool {
         match self.delta.block_of(key) {
             Some(Some(block)) => self.delta.may_hold_as_known(block, filter::key_hash(key)),
@@ -159,34 +166,35 @@ impl Segment {
         &self.delta
     }
 
-    /// A block of records through the cache.
+    /// Reads a block of records through the cache.
     pub(super) fn record_block(&self, number: u32) -> Result<RecordBlock> {
         let place = self.record_place(number)?;
         let block = self.cached_block(BlockKind::Records, number, place)?;
         self.as_records(block, place)
     }
 
-    /// A block of records past the cache.
+    /// Reads a block of records, bypassing the cache.
     pub(super) fn scan_record_block(&self, number: u32) -> Result<RecordBlock> {
         let place = self.record_place(number)?;
         self.origin.cache.count_scan();
         self.as_records(self.read_block(BlockKind::Records, place)?, place)
     }
 
-    /// A block of state rows past the cache.
+    /// Reads a block of state rows, bypassing the cache.
     pub(super) fn scan_delta_block(&self, number: u32) -> Result<DeltaRows> {
         let entry = self.delta_index().get(number).ok_or_else(|| self.rot_in(Section::DeltaIndex))?;
         self.origin.cache.count_scan();
         self.read_block(BlockKind::Delta, entry.place).map(DeltaRows::new)
     }
 
-    /// A block of state rows through the cache.
+    /// Reads a block of state rows through the cache.
     pub(super) fn cached_delta_block(&self, number: u32) -> Result<DeltaRows> {
         let entry = self.delta_index().get(number).ok_or_else(|| self.rot_in(Section::DeltaIndex))?;
         self.cached_block(BlockKind::Delta, number, entry.place).map(DeltaRows::new)
     }
 
-    /// The run of a conversation in a block: where its row says in the first, from the beginning in those after it.
+    /// The run of a conversation in a block. It starts at the directory row's offset in the first block, and at the
+    /// beginning of each later block.
     pub(super) fn run<'a>(
         &self,
         row: &DirectoryRow,
@@ -199,7 +207,7 @@ impl Segment {
         run.ok_or_else(|| self.rot_in_block(number))
     }
 
-    /// A block of records makes no sense, though it verified.
+    /// The error for a block of records that passes its checksum but is malformed.
     pub(super) fn rot_in_block(&self, number: u32) -> Error {
         match self.record_place(number) {
             Ok(place) => self.rot_at(place, Section::Records),
@@ -207,7 +215,7 @@ impl Segment {
         }
     }
 
-    /// A block of state rows makes no sense, though it verified.
+    /// The error for a block of state rows that passes its checksum but is malformed.
     pub(super) fn rot_in_delta_block(&self, number: u32) -> Error {
         match self.delta_index().get(number) {
             Some(entry) => self.rot_at(entry.place, Section::Delta),
@@ -215,7 +223,7 @@ impl Segment {
         }
     }
 
-    /// Whether the filter of the block that an item lies in admits a message id.
+    /// Whether the filter of the block that holds `item` matches a message id.
     pub(super) fn filter_admits(&self, item: &Item, hash: u64, row: Option<DirectoryRow>) -> Result<bool> {
         let Some(row) = row else { return Ok(false) };
         let block = self.blocks.block_of(row.conversation, row.block, item.first())?;
@@ -251,7 +259,8 @@ impl Segment {
         block.ok_or_else(|| self.rot_at(place, section))
     }
 
-    /// Lengths fit counts, and blocks fill their sections: whatever an index says afterwards is a place in the file.
+    /// Checks that lengths match counts and that blocks fill their sections. Afterwards, every location in an index is
+    /// within the file.
     fn check_indexes(&self, records: &Tiling) -> Result<()> {
         let mut rows = Tiling::of(&self.footer, Section::Delta);
         let delta = (0..self.delta.len()).map(|number| self.delta.get(number));
@@ -268,7 +277,7 @@ impl Segment {
         }
     }
 
-    /// Rot that was found by what a section says.
+    /// The error for corruption detected from a section's contents.
     pub(super) fn rot(&self, section: Section, what: &str) -> Error {
         rot(&self.origin.path, self.info.span, self.footer.section(section).offset, section, what)
     }
@@ -287,7 +296,7 @@ impl Drop for Segment {
         if !self.is_doomed.load(Ordering::Relaxed) {
             return;
         }
-        // It may hold what was erased: neither file nor memory does when nothing reads it any more.
+        // The segment may hold erased data, which must be gone from both disk and memory once it has no readers.
         self.origin.cache.forget(self.origin.number, Section::Records, self.blocks.len());
         if let Err(error) = self.disk.remove(&self.origin.path) {
             tracing::warn!(path = self.origin.path, %error, "a segment that nothing needs stays until the next start");
@@ -295,7 +304,7 @@ impl Drop for Segment {
     }
 }
 
-/// Blocks that follow each other without a gap.
+/// Checks that blocks are contiguous.
 struct Tiling {
     end: u64,
     section_end: u64,
@@ -308,7 +317,7 @@ impl Tiling {
         Tiling { end: placed.offset, section_end: placed.offset + placed.len, blocks: 0 }
     }
 
-    /// Whether a block that lies there can be the next one.
+    /// Adds a block, and returns whether it is valid as the next one.
     fn add(&mut self, place: BlockPlace) -> bool {
         let fits = place.offset == self.end && is_block_length(place.bytes);
         self.end += u64::from(place.bytes);
@@ -316,13 +325,13 @@ impl Tiling {
         fits
     }
 
-    /// Whether so many blocks fill their section.
+    /// Whether exactly `blocks` blocks were added and they fill the section.
     fn is_whole(&self, blocks: u64) -> bool {
         self.end == self.section_end && self.blocks == blocks
     }
 }
 
-/// A block has a header, and not more than the largest content uncompressed with as many message ids.
+/// A block is at least a header, and at most the largest uncompressed content plus as many bytes of message ids.
 fn is_block_length(bytes: u32) -> bool {
     (BLOCK_HEADER_BYTES..=2 * RAW_BYTES_MAX).contains(&(bytes as usize))
 }

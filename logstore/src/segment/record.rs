@@ -1,34 +1,35 @@
-//! What a segment holds: records, and the places of those that are gone for good.
+//! The items in a segment: records, and ranges of records that were permanently trimmed.
 //!
-//! What always holds: within a conversation items follow each other without a gap in `seq`; `ordinal` rises by one
-//! exactly on countable records; `time` and `index` never fall.
+//! Invariants: within a conversation, `seq` is contiguous across items. `ordinal` increases by one exactly on countable
+//! records. `time` and `index` never decrease.
 
 use bytes::Bytes;
 
 use crate::id::{BodyHash, ClientMsgId, ConversationId, LogIndex, Ordinal, SeqId, ServerMsgId, TimeMs, UserId};
 use crate::record::{BodyPlace, RecordHead, RecordKind};
 
-/// The largest body that is sealed: far above what the protocol lets in, so that lengths can be checked.
+/// The maximum size of a sealed body. It is far above the protocol's limit, and exists so that lengths can be
+/// validated.
 pub const BODY_BYTES_MAX: usize = 16 << 20;
 
-/// A record in a sealed file: its head, and its body unless that was removed.
+/// A record in a segment: its header, and its body unless that was removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SealedRecord {
     /// The conversation it belongs to.
     pub conversation: ConversationId,
-    /// Its place there.
+    /// Its sequence number in the conversation.
     pub seq: SeqId,
     /// Countable messages up to and including it.
     pub ordinal: Ordinal,
-    /// Whether it counts, and what clients take it for.
+    /// Its type, which determines whether it is countable and how clients interpret it.
     pub kind: RecordKind,
-    /// Who sent it.
+    /// The sender.
     pub sender: UserId,
     /// The id the server gave it.
     pub server_msg_id: ServerMsgId,
     /// The id its sender gave it.
     pub client_msg_id: ClientMsgId,
-    /// What tells a retry from another message under the same id; stays when the body is removed.
+    /// Distinguishes a retry from a different message with the same id. It is kept when the body is removed.
     pub body_hash: BodyHash,
     /// The log's monotonic time of its entry.
     pub time: TimeMs,
@@ -38,16 +39,16 @@ pub struct SealedRecord {
     pub body: SealedBody,
 }
 
-/// A record's body, as far as it is still there.
+/// A record's body, if it still exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SealedBody {
-    /// The bytes. Read from a file they are a slice of its block: who keeps it for long, copies it.
+    /// The bytes. When read from a file they are a slice of the block, so copy them to keep them for long.
     Kept(Bytes),
-    /// Recalled or erased; the head remains, so that retries still find their seq_id.
+    /// Recalled or erased. The header remains, so that retries still find their seq_id.
     Removed,
 }
 
-/// Consecutive records of one conversation of which nothing is left but that they were there.
+/// A range of consecutive trimmed records in one conversation. Only the range itself remains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TrimmedRange {
     /// The conversation.
@@ -60,23 +61,23 @@ pub struct TrimmedRange {
     pub ordinal_before: Ordinal,
     /// Countable messages up to and including the last.
     pub ordinal: Ordinal,
-    /// The last one's time.
+    /// The time of the last record.
     pub time: TimeMs,
-    /// The last one's entry.
+    /// The log index of the last record.
     pub index: LogIndex,
 }
 
-/// One step through a segment, in the order of (bucket, conversation, seq).
+/// An item of a segment. Items are ordered by (bucket, conversation, seq).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Item {
     /// A record.
     Record(SealedRecord),
-    /// Where records were.
+    /// A range of trimmed records.
     Trimmed(TrimmedRange),
 }
 
 impl SealedRecord {
-    /// A record with its body, as apply accepted it; one that was imported may have come without.
+    /// A record with its body, as accepted by apply. An imported record may have no body.
     pub fn new(head: &RecordHead, body: Bytes) -> SealedRecord {
         SealedRecord {
             conversation: head.conversation,
@@ -98,7 +99,7 @@ impl SealedRecord {
         Ordinal(self.ordinal.0.wrapping_sub(u64::from(self.kind.is_countable())))
     }
 
-    /// What remains of it when it is trimmed.
+    /// The range that replaces it when it is trimmed.
     pub fn trimmed(&self) -> TrimmedRange {
         TrimmedRange {
             conversation: self.conversation,
@@ -113,7 +114,7 @@ impl SealedRecord {
 }
 
 impl SealedBody {
-    /// The bytes, if they are there.
+    /// The bytes, unless they were removed.
     pub fn kept(&self) -> Option<&Bytes> {
         match self {
             SealedBody::Kept(bytes) => Some(bytes),
@@ -121,12 +122,12 @@ impl SealedBody {
         }
     }
 
-    /// Bytes that are there.
+    /// The length in bytes; 0 if removed.
     pub fn len(&self) -> usize {
         self.kept().map_or(0, Bytes::len)
     }
 
-    /// Whether there are none.
+    /// Whether the body is empty or removed.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -149,7 +150,7 @@ impl Item {
         }
     }
 
-    /// The last seq; a record's only one.
+    /// The last seq. For a record, this equals the first.
     pub fn last(&self) -> SeqId {
         match self {
             Item::Record(record) => record.seq,
@@ -173,7 +174,7 @@ impl Item {
         }
     }
 
-    /// The last one's time.
+    /// The time of the last record.
     pub fn time(&self) -> TimeMs {
         match self {
             Item::Record(record) => record.time,
@@ -181,7 +182,7 @@ impl Item {
         }
     }
 
-    /// The last one's entry.
+    /// The log index of the last record.
     pub fn index(&self) -> LogIndex {
         match self {
             Item::Record(record) => record.index,

@@ -1,8 +1,10 @@
-//! Writing the records of a segment: blocks, their index and filters, the directory.
+//! Writes the records of a segment: the blocks, their index and filters, and the directory.
 //!
-//! What always holds: a conversation is split between blocks only if what a segment holds of it is longer than half a block, so that
-//! a page shorter than that costs one read a segment, and two where it begins or ends inside a long run; a block holds more than
-//! its limit only if one record alone does.
+//! Invariants:
+//!
+//! - A conversation is split across blocks only if its part of the segment is longer than half a block. A shorter page
+//!   therefore costs one read per segment, or two if it begins or ends inside a long run.
+//! - A block exceeds its size limit only if a single record does.
 
 use std::sync::Arc;
 
@@ -64,12 +66,12 @@ impl RecordSection {
         })
     }
 
-    /// Whether an item is the first of another conversation than the one being written.
+    /// Whether an item starts a new conversation.
     pub(super) fn begins_conversation(&self, item: &Item) -> bool {
         self.row.is_none_or(|row| row.conversation != item.conversation())
     }
 
-    /// Ends the conversation that is being written; gives its row, which then wants [`RecordSection::push_row`].
+    /// Ends the current conversation and returns its row, which must then be passed to [`RecordSection::push_row`].
     pub(super) fn end_conversation(&mut self) -> Option<DirectoryRow> {
         self.block.end_run();
         self.row.take()
@@ -104,7 +106,7 @@ impl RecordSection {
         Ok(())
     }
 
-    /// Writes the block that is being filled, if it has anything.
+    /// Writes the current block unless it is empty.
     pub(super) fn flush(&mut self, out: &mut Output<'_>, counts: &mut Counts) -> Result<()> {
         self.block.end_run();
         let Some(mut entry) = self.begins.take() else { return Ok(()) };
@@ -122,7 +124,7 @@ impl RecordSection {
         Ok(())
     }
 
-    /// Block index and filter, then the directory with its restarts.
+    /// Writes the block index and filter, then the directory and its restart points.
     pub(super) fn finish(self, out: &mut Output<'_>) -> Result<[Placed; 4]> {
         Ok([
             self.index.finish(out)?,

@@ -1,4 +1,5 @@
-//! Records inside a block: runs of one conversation each, heads as differences, message ids apart.
+//! The encoding of records within a block: one run per conversation, delta-encoded headers, and message ids stored
+//! separately.
 //!
 //! ```text
 //! plain:  10 bytes a record: the low 80 bits of its client_msg_id, big-endian (a UUIDv7's version, variant and randomness)
@@ -25,12 +26,15 @@
 //!               +--+-------------- sender: 0 stated; 1 the last one's; 2 the one before that; 3 its place in the run's list (v)
 //! ```
 //!
-//! A body is `length v, bytes`. A trimmed range states `flags, time, index, seqs v, countable v` and has no message id. "First
-//! record" is how many message ids of the block come before the run's. The list of senders begins with the two
-//! halves of the conversation id (62 bits each), which in a 1:1 are its users; stated senders are added up to 64.
-//! Distances of the first item of a run are from the block's base.
+//! A body is `length v, bytes`. A trimmed range is `flags, time, index, seqs v, countable v` and has no message id.
+//! "First record" is the number of message ids in the block that precede the run's.
 //!
-//! What always holds: a run can be read from its first byte alone, given the block's base; a block begins with a run.
+//! At the start of a run, the two most recent senders are taken to be the two halves of the conversation id (62 bits
+//! each), which in a 1:1 conversation are its users. Explicitly stated senders are added to the run's list, up to 64.
+//! The distances of a run's first item are relative to the block's base.
+//!
+//! Invariants: given the block's base, a run can be decoded from its first byte without other context. A block begins
+//! with a run.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -59,16 +63,16 @@ const SENDER_STATED: u8 = 0;
 const SENDER_LAST: u8 = 1;
 const SENDER_BEFORE: u8 = 2;
 const SENDER_LISTED: u8 = 3;
-/// More would be searched longer than their ids take to write.
+/// Searching a longer list would take more time than writing the ids.
 const SENDERS_MAX: usize = 64;
 const SERVER_LOW_BITS: u32 = 22;
 
-/// How most body hashes are made; one that differs is stated.
+/// The usual body hash. Only a hash that differs from it is stored.
 fn derived_hash(kind: RecordKind, body: &[u8]) -> BodyHash {
     BodyHash(xxh3_64_with_seed(body, u64::from(kind.0)))
 }
 
-/// What the next item's differences are from.
+/// The values that the next item is delta-encoded against.
 #[derive(Clone)]
 struct Last {
     next: SeqId,
@@ -78,7 +82,7 @@ struct Last {
     senders: Senders,
 }
 
-/// The senders of a run, most of whom have sent before.
+/// The senders seen in a run. Most records are from a sender seen before.
 #[derive(Clone)]
 struct Senders {
     last: UserId,
@@ -115,7 +119,7 @@ impl Senders {
     }
 }
 
-/// Fills one block after the other.
+/// Encodes records into successive blocks.
 pub(super) struct RecordBlockWriter {
     shard: ShardId,
     pub(super) ids: Vec<u8>,
@@ -138,14 +142,14 @@ impl RecordBlockWriter {
         self.ids.len() + self.raw.len()
     }
 
-    /// About how long a block would be with this item in it, never less.
+    /// An upper estimate of the block's length with this item added.
     pub(super) fn len_with(&self, item: &Item) -> usize {
         const RUN_AND_HEAD_MAX: usize = 150;
         let body = if let Item::Record(record) = item { record.body.len() } else { 0 };
         self.len() + RUN_AND_HEAD_MAX + body
     }
 
-    /// Begins the run of the conversation of its first item; states where.
+    /// Starts a run for the conversation of `first`, and returns its offset.
     pub(super) fn begin_run(&mut self, first: &Item) -> usize {
         debug_assert!(self.run.is_none());
         if self.raw.is_empty() {
@@ -168,7 +172,7 @@ impl RecordBlockWriter {
         at
     }
 
-    /// Adds the next item of the run that was begun.
+    /// Adds the next item to the current run.
     pub(super) fn push(&mut self, item: &Item) {
         let Some(mut last) = self.run.take() else { unreachable!("the builder begins a run before it pushes") };
         match item {
@@ -180,14 +184,14 @@ impl RecordBlockWriter {
         self.run = Some(last);
     }
 
-    /// Ends the run, if one was begun.
+    /// Ends the current run, if any.
     pub(super) fn end_run(&mut self) {
         if self.run.take().is_some() {
             self.raw.push(END);
         }
     }
 
-    /// Makes room for the next block.
+    /// Resets the writer for the next block.
     pub(super) fn clear(&mut self) {
         debug_assert!(self.run.is_none());
         self.ids.clear();
@@ -244,17 +248,17 @@ impl RecordBlockWriter {
     }
 }
 
-/// A snowflake's milliseconds since its epoch, and the rest of it.
+/// Splits a snowflake id into its milliseconds since the epoch and the remaining bits.
 fn split_server_id(id: ServerMsgId) -> (u64, u64) {
     (id.0 >> SERVER_LOW_BITS, id.0 & ((1 << SERVER_LOW_BITS) - 1))
 }
 
-/// The milliseconds that a snowflake made at this time has.
+/// The millisecond part of a snowflake id generated at `time`.
 fn server_time_of(time: TimeMs) -> u64 {
     time.0.wrapping_sub(ServerMsgId::EPOCH_MS)
 }
 
-/// A block whose records can be read.
+/// A record block, ready to be read.
 pub(super) struct RecordBlock {
     block: Block,
     shard: ShardId,
@@ -263,7 +267,7 @@ pub(super) struct RecordBlock {
 }
 
 impl RecordBlock {
-    /// Looks at a verified block; `None` if it does not begin as one of records does.
+    /// Wraps a verified block. Returns `None` if it does not begin like a record block.
     pub(super) fn new(block: Block, shard: ShardId) -> Option<RecordBlock> {
         let mut cursor = Cursor::new(&block.bytes[block.plain..], 0);
         let base = (TimeMs(cursor.varint()?), LogIndex(cursor.varint()?));
@@ -284,8 +288,8 @@ impl RecordBlock {
         &self.block.bytes[..self.block.plain]
     }
 
-    /// Reads the run that begins at `at`; `None` if none does. Of records below `from` the body is passed over, as if it had
-    /// been removed.
+    /// Reads the run that begins at `at`, or returns `None` if none does. The bodies of records below `from` are
+    /// skipped and reported as removed.
     pub(super) fn run(&self, at: usize, from: SeqId) -> Option<RunReader<'_>> {
         let mut cursor = Cursor::new(self.raw(), at);
         let conversation = ConversationId::from_bytes(cursor.array()?);
@@ -303,13 +307,13 @@ pub(super) struct RunReader<'a> {
     block: &'a RecordBlock,
     cursor: Cursor<'a>,
     conversation: ConversationId,
-    /// How many message ids of the block come before the next one.
+    /// The number of message ids in the block before the next one.
     record: usize,
     last: Last,
     from: SeqId,
 }
 
-/// Bytes of a block that verified make no sense.
+/// The error for a block that passes its checksum but cannot be decoded.
 #[derive(Debug)]
 pub(super) struct Malformed;
 
@@ -327,7 +331,7 @@ impl RunReader<'_> {
         self.item(flags).map(Some).ok_or(Malformed)
     }
 
-    /// Where the next run begins, if there is one. To be asked at the end of this one.
+    /// The offset of the next run, if any. Call this at the end of the current run.
     pub(super) fn following_run(&self) -> Option<usize> {
         (!self.cursor.is_at_end()).then_some(self.cursor.at())
     }
@@ -425,7 +429,7 @@ impl RunReader<'_> {
         Some((hash, SealedBody::Kept(bytes)))
     }
 
-    /// Where in the block a body lies, and its length.
+    /// The offset and length of a body in the block.
     fn body_place(&mut self) -> Option<(usize, usize)> {
         let len = self.cursor.length().filter(|len| *len <= BODY_BYTES_MAX)?;
         let start = self.block.block.plain + self.cursor.at();

@@ -1,4 +1,5 @@
-//! Rows sorted by (bucket, conversation), found by binary search over where groups of them begin.
+//! A table of rows sorted by (bucket, conversation). Lookups use binary search over restart points, which mark the
+//! start of each group of rows.
 //!
 //! ```text
 //! rows:      +-----+--------+--------------------+--------+-----+--------+--------- - -
@@ -13,9 +14,11 @@
 //!            +--------+--------------+--------------+
 //! ```
 //!
-//! `shared` is how many bytes of the conversation are those of the row before; the first row after a restart shares none.
+//! `shared` is the number of leading bytes that the conversation shares with the previous row. The first row after a
+//! restart point shares none.
 //!
-//! What always holds: restarts rise strictly and are in memory; a reader takes any bytes and never leaves them.
+//! Invariants: restart points are strictly increasing and kept in memory. A reader accepts arbitrary bytes and never
+//! reads out of bounds.
 
 use super::format::{KEY_BYTES, Key, key};
 use super::output::Spool;
@@ -45,7 +48,7 @@ impl TableWriter {
         TableWriter { rows, restarts, last: [0; CONVERSATION_BYTES], row: Vec::new() }
     }
 
-    /// Adds the next row; `fields` appends what it holds, at most 200 bytes.
+    /// Adds the next row. `fields` appends its fields, at most 200 bytes.
     pub(super) fn push(&mut self, conversation: ConversationId, fields: impl FnOnce(&mut Vec<u8>)) -> Result<()> {
         let bytes = conversation.to_bytes();
         let shared = if self.rows.count.is_multiple_of(ROWS_PER_RESTART) {
@@ -74,7 +77,7 @@ impl TableWriter {
     }
 }
 
-/// Rows as they lie in a file, and where groups of them begin.
+/// A table in a file: its rows and restart points.
 pub(super) struct Table {
     rows: Paged,
     restarts: Paged,
@@ -85,8 +88,8 @@ impl Table {
         Table { rows, restarts }
     }
 
-    /// What `decode` makes of the fields of a conversation's row; where it makes nothing of them the row is rotten. One page is read, two if
-    /// the row's group lies across.
+    /// Finds a conversation's row and decodes its fields with `decode`. If that returns `None`, the row is corrupt.
+    /// Reads one page, or two if the row's group crosses a page boundary.
     pub(super) fn find<T>(
         &self,
         conversation: ConversationId,
@@ -108,12 +111,12 @@ impl Table {
     }
 }
 
-/// How many restarts have a key not above this one.
+/// The number of restart points with a key at or below `key`.
 fn restarts_upto(restarts: &[u8], key: &Key) -> usize {
     restarts.as_chunks::<RESTART_BYTES>().0.partition_point(|restart| restart[..KEY_BYTES] <= key[..])
 }
 
-/// Where the first row after a restart begins.
+/// The offset of the first row of a group.
 fn row_offset(restarts: &[u8], group: usize) -> Option<u64> {
     let restart = restarts.as_chunks::<RESTART_BYTES>().0.get(group)?;
     let mut offset = [0; 8];
@@ -136,7 +139,7 @@ fn find_in<T>(
     Ok(None)
 }
 
-/// Reads a row; `last` is the conversation of the one before.
+/// Reads a row. `last` is the conversation of the previous row.
 fn row<'a>(cursor: &mut Cursor<'a>, last: &mut [u8; CONVERSATION_BYTES]) -> Option<(ConversationId, &'a [u8])> {
     let len = usize::from(cursor.byte()?);
     let mut row = Cursor::new(cursor.take(len)?, 0);
@@ -146,7 +149,7 @@ fn row<'a>(cursor: &mut Cursor<'a>, last: &mut [u8; CONVERSATION_BYTES]) -> Opti
     Some((ConversationId::from_bytes(*last), fields))
 }
 
-/// Reads rows one after the other.
+/// Reads rows sequentially.
 pub(super) struct Rows<'a> {
     rows: &'a Paged,
     piece: Vec<u8>,
@@ -157,11 +160,11 @@ pub(super) struct Rows<'a> {
 }
 
 impl Rows<'_> {
-    /// What `decode` makes of the next row; `None` at the end, and after an error.
+    /// Decodes the next row with `decode`. Returns `None` at the end, and after an error.
     pub(super) fn next<T>(&mut self, decode: impl FnOnce(ConversationId, &[u8]) -> Option<T>) -> Option<Result<T>> {
         let next = self.step(decode).transpose()?;
         if next.is_err() {
-            // What follows a bad row cannot be found: this is the end.
+            // The rows after a bad one cannot be located, so stop here.
             (self.piece, self.at, self.next_piece) = (Vec::new(), 0, self.rows.len());
         }
         Some(next)

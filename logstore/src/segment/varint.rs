@@ -1,7 +1,8 @@
-//! Numbers of variable length, and a cursor over bytes that may be anything.
+//! Variable-length integers, and a cursor over untrusted bytes.
 //!
-//! LEB128: seven bits a byte, the lowest first, the top bit set on all but the last. What always holds: reading never
-//! goes beyond the bytes given, and never fails otherwise than by `None`.
+//! The encoding is LEB128: seven bits per byte, lowest first, with the top bit set on all but the last byte.
+//!
+//! Invariant: reading never goes out of bounds, and fails only by returning `None`.
 
 /// Appends a number.
 pub(super) fn put(out: &mut Vec<u8>, mut value: u64) {
@@ -12,7 +13,8 @@ pub(super) fn put(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// Appends `to - from`, whichever is larger, so that small distances are short. Any two numbers will do.
+/// Appends the signed difference `to - from`, zigzag-encoded so that small distances are short. Works for any two
+/// numbers.
 pub(super) fn put_distance(out: &mut Vec<u8>, from: u64, to: u64) {
     let distance = to.wrapping_sub(from) as i64;
     put(out, (distance << 1 ^ distance >> 63) as u64);
@@ -26,12 +28,12 @@ pub(super) struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
-    /// Begins at byte `at`; beyond the end nothing can be read.
+    /// Starts at byte `at`. If that is beyond the end, nothing can be read.
     pub(super) fn new(bytes: &'a [u8], at: usize) -> Cursor<'a> {
         Cursor { bytes, at }
     }
 
-    /// The next byte's place.
+    /// The offset of the next byte.
     pub(super) fn at(&self) -> usize {
         self.at
     }
@@ -61,7 +63,7 @@ impl<'a> Cursor<'a> {
         let mut value = 0_u64;
         for shift in (0..64).step_by(7) {
             let byte = self.byte()?;
-            // The tenth byte holds the last bit alone.
+            // The tenth byte holds only the last bit.
             if shift == 63 && byte > 1 {
                 return None;
             }

@@ -1,6 +1,6 @@
-//! All that can be checked of a segment by itself: content against identity, directory, filters, counts.
+//! Standalone verification of a segment: checks its content against its identity, directory, filters and counts.
 //!
-//! What always holds: verifying never writes, and reads every byte of the content once.
+//! Verification never writes, and reads every byte of the content once.
 
 use std::sync::Arc;
 
@@ -15,8 +15,13 @@ use crate::Result;
 use crate::id::SeqId;
 
 impl Segment {
-    /// Reads the whole segment: every block verifies, the content is that of the identity, in order and without a hole, the directory
-    /// has a right row for each conversation and no other, no filter denies what is there, and the counts are right.
+    /// Reads the whole segment and checks that:
+    ///
+    /// - every block verifies;
+    /// - the content matches the identity, is in order and has no gaps;
+    /// - the directory has a correct row for each conversation, and no other rows;
+    /// - no filter has a false negative;
+    /// - the counts are correct.
     pub fn verify(self: &Arc<Self>) -> Result<()> {
         let mut check = Check::new(self)?;
         for item in self.items() {

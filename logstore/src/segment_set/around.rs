@@ -1,7 +1,8 @@
-//! A shard's segments without those that cannot be read.
+//! Opens a shard's segments while leaving out the unreadable ones, for a node that changes nothing (read-only recovery
+//! mode).
 //!
-//! What always holds: what is read is what was written, and what may be missing from it is an error, never left away: a page
-//! that would reach into a segment that is left out is refused. A set like this is for a node that changes nothing.
+//! Invariant: everything returned is what was written, and possibly missing data is reported as an error, never
+//! silently omitted. A page that would extend into a left-out segment is refused.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use crate::manifest::Manifest;
 use crate::segment::{BlockCache, HeadRow, PageEnd, PageRequest, Span};
 use crate::{Error, Result};
 
-/// A segment that is listed and cannot be read.
+/// A segment that the manifest lists but that cannot be read.
 #[derive(Clone, Debug)]
 pub(super) struct LeftOut {
     pub(super) span: Span,
@@ -20,8 +21,8 @@ pub(super) struct LeftOut {
 }
 
 impl SegmentSet {
-    /// Opens what can be read of what a shard's manifest lists, and states what is wrong with the rest. Without a manifest
-    /// that can be read there is nothing: which files of the folder count is not known.
+    /// Opens the readable segments of a shard's manifest, and returns the errors for the rest. If the manifest itself
+    /// is unreadable the set is empty, because it is unknown which files in the directory are valid.
     pub fn open_around_damage(
         disk: &Arc<dyn Disk>,
         shard: ShardId,
@@ -53,13 +54,14 @@ impl SegmentSet {
         self.left_out.last().map_or(SegmentOrdinal(0), |left_out| left_out.span.last)
     }
 
-    /// How many of the oldest segments there are up to the first that is left out.
+    /// The number of segments before the first one that is left out.
     pub fn whole_prefix(&self) -> usize {
         let Some(first) = self.left_out.first() else { return self.segments.len() };
         self.segments.partition_point(|segment| segment.span().last < first.span.first)
     }
 
-    /// Its oldest segments alone, all of which are there: the log as it was when the last of them was sealed.
+    /// A set of only the oldest `segments` segments, which must all be readable. It is the log as it was when the last
+    /// of them was sealed.
     pub fn first(&self, segments: usize) -> SegmentSet {
         SegmentSet {
             disk: self.disk.clone(),
@@ -70,7 +72,7 @@ impl SegmentSet {
         }
     }
 
-    /// Where a conversation goes on below a segment that is left out.
+    /// The next older segment that holds a conversation, skipping a segment that is left out.
     pub(super) fn next_around(
         &self,
         conversation: ConversationId,
@@ -78,7 +80,7 @@ impl SegmentSet {
     ) -> Result<Option<SegmentOrdinal>> {
         let left_out = self.left_out.iter().find(|left_out| left_out.span.contains(ordinal));
         let left_out = left_out.ok_or_else(|| self.broken(conversation, ordinal))?;
-        // What lies below is named in the directory that cannot be read.
+        // The link to the previous segment is in the unreadable directory, so search for it.
         for segment in self.segments.iter().rev().filter(|segment| segment.span().last < left_out.span.first) {
             if segment.find(conversation)?.is_some() {
                 return Ok(Some(segment.span().last));
@@ -87,7 +89,8 @@ impl SegmentSet {
         Ok(None)
     }
 
-    /// An error if the page would reach into what is left out. `holders` are newest first, as found around it.
+    /// Fails if the page would extend into a left-out segment. `holders` are the readable segments that hold the
+    /// conversation, newest first.
     pub(super) fn check_left_out(
         &self,
         request: &PageRequest,
@@ -116,7 +119,7 @@ impl SegmentSet {
         }
     }
 
-    /// These are lost, if there are any such.
+    /// Reports the records `first..=last` as lost, unless the range is empty.
     fn check_gap(&self, conversation: ConversationId, first: SeqId, last: SeqId) -> Result<()> {
         match self.left_out.last() {
             Some(left_out) if first <= last => {

@@ -1,11 +1,11 @@
-//! A segment that another replica sends, until it is one of this one's.
+//! Receives a segment from another replica and installs it.
 //!
 //! ```text
 //!   begin ──▶ push, push, ... ──▶ finish: synced, then verified to the last byte ──▶ name_arrived: named, directory synced
 //! ```
 //!
-//! What always holds: what has not got its name is removed at the next start, like everything unfinished; nothing gets a name
-//! that is not what the manifest says of it.
+//! Invariants: a file that has not received its final name is removed at the next startup, like every unfinished file.
+//! A file gets its final name only if it matches its description in the manifest.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::{Error, Result};
 /// Verifying reads each block once.
 const CACHE_BYTES: u64 = 1 << 20;
 
-/// A file that grows.
+/// A segment file that is being received.
 pub struct Arriving {
     disk: Arc<dyn Disk>,
     info: SegmentInfo,
@@ -28,7 +28,7 @@ pub struct Arriving {
 }
 
 impl Arriving {
-    /// Nothing of it is there; what may be left of an earlier attempt goes.
+    /// Creates an empty file, removing any leftover from an earlier attempt.
     pub fn begin(disk: &Arc<dyn Disk>, info: &SegmentInfo) -> Result<Arriving> {
         let (dir, path) = (shard_dir(info.span.shard), path_of(info));
         disk.create_dir(&dir).context("create", &dir)?;
@@ -37,22 +37,22 @@ impl Arriving {
         Ok(Arriving { disk: disk.clone(), info: info.clone(), file, held: 0 })
     }
 
-    /// What it will be.
+    /// The metadata of the expected segment.
     pub fn info(&self) -> &SegmentInfo {
         &self.info
     }
 
-    /// How many of its bytes are there.
+    /// The number of bytes received.
     pub fn held(&self) -> u64 {
         self.held
     }
 
-    /// Whether all of them are.
+    /// Whether all bytes have been received.
     pub fn is_whole(&self) -> bool {
         self.held == self.info.file_bytes
     }
 
-    /// Adds the next bytes. More than there are of it are refused.
+    /// Appends the next bytes. Fails if they exceed the expected length.
     pub fn push(&mut self, bytes: &[u8]) -> Result<()> {
         let path = path_of(&self.info);
         if bytes.len() as u64 > self.info.file_bytes - self.held {
@@ -65,7 +65,7 @@ impl Arriving {
         Ok(())
     }
 
-    /// Makes its bytes durable and verifies that they are what they were said to be. Reads all of them.
+    /// Syncs the file and verifies that it is the expected segment. Reads the whole file.
     pub fn finish(&self) -> Result<()> {
         let path = path_of(&self.info);
         self.file.sync_data().context("sync", &path)?;
@@ -73,24 +73,25 @@ impl Arriving {
         Arc::new(open_at(&self.disk, &path, &self.info, &cache)?).verify()
     }
 
-    /// Removes what came of it.
+    /// Removes the partially received file.
     pub fn forget(disk: &dyn Disk, info: &SegmentInfo) -> Result<()> {
         remove_if_there(disk, &path_of(info))
     }
 }
 
 impl SegmentSet {
-    /// Gives the segments of a manifest their names that have arrived and are not in this set. Can be done again after it has failed.
+    /// Gives their final names to the received segments of `manifest` that are not in this set. Can be retried after a
+    /// failure.
     pub fn name_arrived(&self, manifest: &Manifest) -> Result<()> {
         let dir = shard_dir(manifest.shard());
         if self.manifest.checkpoint().is_none() {
-            // Several segments without any manifest would be taken for a shard that has lost its own.
+            // Several segments without a manifest would be mistaken for a shard that has lost its manifest.
             self.manifest.store(&*self.disk)?;
         }
         for info in manifest.segments().iter().filter(|info| !self.manifest.segments().contains(info)) {
             let (from, to) = (path_of(info), info.path());
             match self.disk.rename(&from, &to) {
-                // It has its name already, or whoever opens it finds out that it is not there.
+                // Either it has already been renamed, or opening it will report that it is missing.
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 renamed => renamed.context("rename", &from)?,
             }

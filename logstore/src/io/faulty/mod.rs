@@ -1,8 +1,9 @@
-//! A disk in memory that fails as tests want it to: lost, torn, flipped, failed, full, short, delayed.
+//! An in-memory disk with fault injection for tests: lost and torn writes, bit flips, errors, a full disk, short reads
+//! and delayed syncs.
 //!
-//! What always holds: the same calls with the same faults give the same bytes; there is no global state, no
-//! clock and no chance but the seeds given. A crash leaves exactly what was synced, and of what was not the part that
-//! [`Survives`] names.
+//! Invariants: the same calls with the same faults produce the same bytes. There is no global state, no clock, and no
+//! randomness beyond the given seeds. A crash keeps exactly what was synced, plus the unsynced part that [`Survives`]
+//! selects.
 
 mod state;
 
@@ -16,7 +17,7 @@ use super::{DataFile, Disk};
 
 use state::{Chance, Change, Failure, File, NameChange, State};
 
-/// What fails.
+/// A kind of operation that can be made to fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Opening a file.
@@ -37,24 +38,25 @@ pub enum Operation {
     Write,
     /// Syncing a file.
     Sync,
-    /// Taking space.
+    /// Allocating space.
     Allocate,
 }
 
-/// What of the unsynced bytes is on the disk after a crash.
+/// The unsynced data that survives a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Survives {
     /// None; names as of the last directory sync.
     Nothing,
     /// All, as after the death of the process alone.
     Everything,
-    /// The first so many of each file, in the order they were written: a write torn at a byte. All names.
+    /// The first n unsynced bytes of each file, in write order, as if a write were torn there. All name changes
+    /// survive.
     Prefix(usize),
     /// Some sectors of 512 bytes and the first few changes of names, chosen by this seed.
     Sectors(u64),
 }
 
-/// The disk; a cheap handle, clone it freely.
+/// The faulty disk. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct FaultyDisk {
     world: Arc<World>,
@@ -63,7 +65,7 @@ pub struct FaultyDisk {
 #[derive(Default)]
 struct World {
     state: Mutex<State>,
-    /// Something about held syncs has changed.
+    /// Notified when a sync is held or released.
     turn: Condvar,
 }
 
@@ -73,7 +75,7 @@ impl FaultyDisk {
         FaultyDisk::default()
     }
 
-    /// The disk as journal and others take it.
+    /// This disk as a `Disk` trait object.
     pub fn handle(&self) -> Arc<dyn Disk> {
         Arc::new(self.clone())
     }
@@ -83,7 +85,7 @@ impl FaultyDisk {
         self.state().failures.push(Failure { operation, countdown: nth, always: false, kind, under: String::new() });
     }
 
-    /// Fails all operations of this kind on files whose path begins like this until [`FaultyDisk::heal`].
+    /// Fails all operations of this kind on paths with the prefix `under`, until [`FaultyDisk::heal`].
     pub fn fail_under(&self, under: &str, operation: Operation, kind: io::ErrorKind) {
         let under = under.to_owned();
         self.state().failures.push(Failure { operation, countdown: 1, always: true, kind, under });
@@ -94,24 +96,24 @@ impl FaultyDisk {
         self.state().failures.push(Failure { operation, countdown: 1, always: true, kind, under: String::new() });
     }
 
-    /// Takes back all planned failures, the limit on space and the shortness of reads.
+    /// Removes all planned failures, the capacity limit and the limit on read size.
     pub fn heal(&self) {
         let mut state = self.state();
         state.failures.clear();
         (state.capacity, state.read_bytes_max) = (None, None);
     }
 
-    /// Bytes of all files together beyond which nothing grows.
+    /// Limits the total size of all files.
     pub fn set_capacity(&self, bytes: u64) {
         self.state().capacity = Some(bytes);
     }
 
-    /// Every read gives at most so many bytes.
+    /// Limits every read to this many bytes.
     pub fn shorten_reads(&self, bytes_max: usize) {
         self.state().read_bytes_max = Some(bytes_max);
     }
 
-    /// After so many more changes (writes, syncs, names, ...) every operation fails, as if the power were off.
+    /// After this many more changes (writes, syncs, renames, ...), fails every operation as if the power were off.
     pub fn power_off_after(&self, steps: u64) {
         self.state().power_steps = Some(steps);
     }
@@ -121,24 +123,24 @@ impl FaultyDisk {
         self.state().steps
     }
 
-    /// File syncs that were asked for so far, failed ones included.
+    /// The number of file syncs requested so far, including failed ones.
     pub fn syncs(&self) -> u64 {
         self.state().syncs
     }
 
-    /// From now on file syncs wait.
+    /// Makes file syncs block from now on.
     pub fn hold_syncs(&self) {
         let mut state = self.state();
         (state.holds_syncs, state.released_syncs) = (true, 0);
     }
 
-    /// Lets the waiting syncs go, and those to come.
+    /// Releases the blocked syncs, and stops blocking new ones.
     pub fn release_syncs(&self) {
         self.state().holds_syncs = false;
         self.world.turn.notify_all();
     }
 
-    /// Lets one sync go, the one that waits or the next to come.
+    /// Releases one sync: the blocked one, or else the next.
     pub fn release_one_sync(&self) {
         self.state().released_syncs += 1;
         self.world.turn.notify_all();
@@ -155,7 +157,7 @@ impl FaultyDisk {
         true
     }
 
-    /// The disk that a machine finds after a crash at this moment: a copy, without planned faults.
+    /// A copy of the disk as it would be after a crash at this moment, without the planned faults.
     pub fn crash(&self, survives: Survives) -> FaultyDisk {
         let state = self.state();
         let mut chance = Chance(if let Survives::Sectors(seed) = survives { seed } else { 0 });
@@ -165,8 +167,8 @@ impl FaultyDisk {
         FaultyDisk { world: Arc::new(World { state: Mutex::new(after), turn: Condvar::new() }) }
     }
 
-    /// The disk that another process finds when this one dies and the machine does not: everything is there, but what
-    /// was not synced still is not.
+    /// A copy of the disk as it would be after a process crash without a power loss: all data is there, but unsynced
+    /// data is still unsynced.
     pub fn clone_unsynced(&self) -> FaultyDisk {
         let state = self.state();
         let after = State {
@@ -185,12 +187,12 @@ impl FaultyDisk {
         state.names.get(path).map(|file| state.files[*file].now.clone()).unwrap_or_default()
     }
 
-    /// Changes bits of one byte that is on the disk. Does nothing beyond the end of the file.
+    /// Flips bits of one stored byte. Does nothing beyond the end of the file.
     pub fn flip(&self, path: &str, offset: usize, mask: u8) {
         self.damage(path, |bytes| bytes.get_mut(offset).into_iter().for_each(|byte| *byte ^= mask));
     }
 
-    /// Changes what is on the disk as it likes.
+    /// Applies an arbitrary change to a file's stored bytes.
     pub fn damage(&self, path: &str, change: impl Fn(&mut Vec<u8>)) {
         let mut state = self.state();
         if let Some(file) = state.names.get(path).copied() {
@@ -292,7 +294,7 @@ impl DataFile for FaultyFile {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let mut state = self.world.state.lock();
         if let Err(error) = state.attempt_in(Operation::Write, self.file) {
-            // As the contract says: any part may have been written.
+            // As the trait allows, a failed write may have written any part.
             state.files[self.file].change(Change::Bytes(offset as usize, bytes[..bytes.len() / 2].to_vec()));
             return Err(error);
         }
@@ -317,14 +319,15 @@ impl DataFile for FaultyFile {
         let file = &mut state.files[self.file];
         match attempt {
             Ok(()) => {
-                // Only what is dirty: bytes of a sync that failed are not, and are not written by this one either.
+                // Only dirty data is written. The bytes of a failed sync are no longer dirty, so this sync does not
+                // write them either.
                 for change in std::mem::take(&mut file.unsynced) {
                     change.apply(&mut file.durable);
                 }
                 Ok(Duration::ZERO)
             }
             Err(error) => {
-                // As Linux does: what failed to be written is clean now, and the next sync will say all is well.
+                // As on Linux, data that failed to be written is now marked clean, and the next sync will succeed.
                 file.unsynced.clear();
                 Err(error)
             }

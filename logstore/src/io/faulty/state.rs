@@ -1,4 +1,4 @@
-//! What is on the faulty disk: as programs see it, and as a crash leaves it.
+//! The faulty disk's contents, both as programs see them and as a crash would leave them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -44,11 +44,11 @@ pub(super) enum NameChange {
 
 pub(super) struct Failure {
     pub operation: Operation,
-    /// Fails when this many more have been tried; stays at 1 if `always`.
+    /// Attempts left until the failure. Stays at 1 if `always`.
     pub countdown: u64,
     pub always: bool,
     pub kind: io::ErrorKind,
-    /// Only of files whose path begins like this.
+    /// Applies only to paths with this prefix.
     pub under: String,
 }
 
@@ -81,7 +81,7 @@ impl State {
 
     /// Counts an operation on a file.
     pub fn attempt_in(&mut self, operation: Operation, file: usize) -> io::Result<()> {
-        // Names are looked for only when it matters: there are tests with a million reads.
+        // Look the name up only if a failure depends on it, because some tests make a million reads.
         let matters = self.failures.iter().any(|failure| !failure.under.is_empty());
         let name = self.names.iter().find(|(_, of)| matters && **of == file).map(|(name, _)| name.clone());
         self.attempt(operation, &name.unwrap_or_default())
@@ -188,7 +188,7 @@ fn put(bytes: &mut Vec<u8>, offset: usize, written: &[u8]) {
     bytes[offset..end].copy_from_slice(written);
 }
 
-/// SplitMix64: all the chance there is here.
+/// A SplitMix64 generator, the only source of randomness here.
 pub(super) struct Chance(pub u64);
 
 impl Chance {
