@@ -1,11 +1,11 @@
-//! Time, passed in.
+//! The injectable wall clock.
 
 pub(crate) mod among;
 mod peers;
 
 use logstore::id::TimeMs;
 
-/// Tells the time of day. State never asks it: only proposers do, to stamp entries.
+/// A source of wall-clock time. The state machine never reads it; only proposers do, to timestamp entries.
 pub trait Clock: Send + Sync + 'static {
     /// Milliseconds since the Unix epoch.
     fn now(&self) -> TimeMs;

@@ -1,7 +1,7 @@
-//! What can be asked of a shard's state.
+//! The commands of a shard's state machine.
 //!
-//! An entry is a batch of commands, stamped by its proposer with a time. Its bytes are drawn in
-//! `docs/format.md`; the codec is beside this file.
+//! An entry is a batch of commands with a timestamp from its proposer. The encoding is in `codec/` and is documented in
+//! `docs/format.md`.
 
 mod bot;
 mod changes;
@@ -38,26 +38,26 @@ use crate::state::{News, PhcMark};
 /// One command of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Begins a shard's life: the bucket table it was cut from and the history it belongs to. The first command of a
-    /// shard; later ones are ignored, and all others before it are refused.
+    /// Initializes a shard with its bucket table and history id. It must be the shard's first command: other commands
+    /// are refused before it, and any later `Init` is ignored.
     Init {
         /// The cluster's history.
         history: HistoryId,
-        /// Counts the lives of the shard's outbox, from 1: restore and forced quorum begin the next one.
+        /// The outbox's incarnation, starting at 1. A restore or a forced quorum starts the next one.
         incarnation: u64,
         /// Version of `table`.
         table_epoch: u64,
-        /// The whole cluster's bucket table: inclusive ranges and the shard that owns each (where ranges overlap, the
-        /// first one decides). The shard's own buckets are those it names it for; the others say where effects go.
+        /// The cluster's bucket table: inclusive ranges, each with the shard that owns it. Where ranges overlap, the
+        /// first wins. It defines this shard's own buckets, and routes effects to the other shards.
         table: Vec<(Bucket, Bucket, ShardId)>,
     },
-    /// Begins another history, of which what is here is the beginning: after a restore of all shards at one causal cut. Ignored
-    /// in the history that it begins.
+    /// Starts a new history that continues from the current state, after all shards were restored to one causally
+    /// consistent snapshot. Ignored if the shard is already in that history.
     BeginHistory {
-        /// The new one.
+        /// The new history id.
         history: HistoryId,
-        /// The life of the outbox that begins with it, of all shards alike: what the one before was sent, but is not at this cut,
-        /// was never sent.
+        /// The new outbox incarnation, the same for all shards. Effects of the previous incarnation that are not in the
+        /// snapshot count as never sent.
         incarnation: u64,
     },
     /// Raises the shard's format level by one step. It is alone in its entry, and ignored at or above that level.
@@ -68,9 +68,10 @@ pub enum Command {
     ClaimName {
         /// The account's name, already normalised and length-checked.
         name: String,
-        /// How it looks, if that is not how it is written. The first is claimed, so that nobody else gets it; the others are held.
+        /// The name's confusable skeletons, if they differ from the name. The first is claimed, so that nobody else
+        /// gets it. The others are reserved with `HoldName`.
         looks: Vec<String>,
-        /// What the account begins with.
+        /// The account's initial data.
         seed: AccountSeed,
         /// The same request repeated gets the same answer.
         request: ClientMsgId,
@@ -85,7 +86,8 @@ pub enum Command {
         refresh_hash: [u8; 32],
         /// When it ends, unless refreshed.
         expires: TimeMs,
-        /// The password that was given: refused if it is another by now. `None`: none was asked for.
+        /// Identifies the password that was checked. The command is refused if the password has changed since. `None`
+        /// if no password was required.
         password: Option<PhcMark>,
     },
     /// Exchanges a refresh secret for the next one. The last exchange may be repeated for a moment; any other secret ends the session.
@@ -101,11 +103,12 @@ pub enum Command {
         /// The session's new end.
         expires: TimeMs,
     },
-    /// Opens the 1:1 of two users, at the initiator's home shard; the peer's home and the conversation's shard follow by effects.
+    /// Opens a 1:1 on the initiator's home shard. Effects then update the peer's home shard and the conversation's
+    /// shard.
     OpenDirect {
-        /// Who asks.
+        /// The requesting user.
         initiator: UserId,
-        /// The other (equal: notes to self).
+        /// The other user. Equal to `initiator` for notes to self.
         peer: UserId,
     },
     /// Creates a group. The same request repeated by the same creator is answered the same.
@@ -121,11 +124,11 @@ pub enum Command {
         /// First members; the creator is added if missing.
         members: Vec<UserId>,
     },
-    /// Changes who is in a group; makes one membership record.
+    /// Changes a group's membership and appends one membership record.
     GroupChange(GroupChange),
-    /// Changes something else of a group; makes one record that says so.
+    /// Makes any other change to a group and appends one record of it.
     GroupEdit(Box<GroupEdit>),
-    /// Moves cursors of members, merged by the gateway; monotonic, cheap, makes no record.
+    /// Advances members' cursors, as batched by the gateway. Monotonic and cheap; appends no record.
     MoveCursors(Vec<CursorMove>),
     /// Effects from another shard's outbox, numbered from `first`.
     Effects {
@@ -149,73 +152,75 @@ pub enum Command {
     },
     /// Freezes the current overlay generation and opens the next.
     Seal,
-    /// Makes one segment of several, here and on every replica, each when it finds the time: of consecutive segments of the level
-    /// below, seals `first` to `last`.
+    /// Schedules a compaction of the consecutive segments of the level below that cover seals `first` to `last`. Every
+    /// replica performs it in its own time.
     Merge {
         /// The first seal.
         first: SegmentOrdinal,
         /// The last seal.
         last: SegmentOrdinal,
-        /// The level of what is made. Of one segment its own: it is written once more, for what is dropped.
+        /// The level of the output. For a single segment this is its current level: it is rewritten only to drop data.
         level: Level,
-        /// What was trimmed, recalled or erased by the Seal of this number is dropped; 0: nothing is.
+        /// Data that had been trimmed, recalled or erased as of this seal is dropped. 0 drops nothing.
         drops: SegmentOrdinal,
     },
     /// Changes nothing; proves that the shard can commit.
     Probe,
-    /// Says something of the cluster under a name: every node keeps it. Only in the first shard.
+    /// Sets a named item of cluster metadata, which every node stores. Valid only in the first shard.
     Tell {
-        /// Of whom or what.
+        /// The item's name.
         name: String,
-        /// What; `None`: nothing any more.
+        /// Its value. `None` deletes the item.
         value: Option<String>,
     },
-    /// Removes the records of a conversation before one, for ever; at once for readers, from files when they are merged. What it states
-    /// of the last record removed, the proposer has read in the log, where it never changes.
+    /// Permanently removes a conversation's records below `before`. Readers stop seeing them at once, and compaction
+    /// removes them from files. The proposer reads `ordinal` and `time` from the log, where they cannot change.
     Trim {
         /// The conversation.
         conversation: ConversationId,
-        /// The first record that stays; one above the head: none does.
+        /// The first record to keep. One above the head removes all records.
         before: SeqId,
         /// The ordinal of the last record removed.
         ordinal: Ordinal,
-        /// The log time of the last record removed: an id that is not above it and was not seen before is refused for ever.
+        /// The log time of the last record removed. From now on, an unknown id whose timestamp is not above this is
+        /// refused.
         time: TimeMs,
     },
-    /// Removes the body of one message; makes a record that says so.
+    /// Removes one message's body and appends a recall record.
     Recall(Recall),
-    /// Gives a message new content; makes a record that has it.
+    /// Replaces a message's content by appending an edit record.
     Edit(Box<Edit>),
-    /// Adds or takes back a reaction; in all but large groups it makes a record that says so.
+    /// Adds or removes a reaction. Appends a record, except in large groups.
     React(Box<React>),
-    /// Tells what reactions in a large group have come to.
+    /// Publishes the reaction counts of a message in a large group.
     CountReactions(CountReactions),
     /// Removes the bodies of all messages of a user in this shard up to this entry.
     Erase {
         /// The user.
         user: UserId,
     },
-    /// Nothing on any replica decodes to what an [`Command::Erase`] removed.
+    /// Records that no replica still holds readable data that an [`Command::Erase`] removed.
     Erased {
         /// The user.
         user: UserId,
-        /// The entry of that erasure; a later one goes on.
+        /// The entry of that erasure. A later erasure of the same user stays in progress.
         upto: LogIndex,
     },
-    /// Says how long a conversation keeps its records. It removes nothing: a job does, by [`Command::Trim`].
+    /// Sets a conversation's retention policy. This removes nothing itself: a background job proposes
+    /// [`Command::Trim`].
     Retain {
         /// The conversation.
         conversation: ConversationId,
-        /// `None`: as the cluster's configuration says.
+        /// The policy. `None` selects the cluster's default.
         retention: Option<Retention>,
     },
     /// A step of an import.
     Import(Box<Import>),
-    /// Something about a person.
+    /// An account or contact command.
     People(Box<People>),
-    /// What a member changes of a conversation for himself; makes no record.
+    /// Changes a member's own settings for a conversation. Appends no record.
     Personal(Personal),
-    /// A member has read what his group announces; makes no record.
+    /// Confirms that a member has read the group's announcement. Appends no record.
     Confirm {
         /// The group.
         group: ConversationId,
@@ -224,72 +229,73 @@ pub enum Command {
         /// The record that announced it.
         seq: SeqId,
     },
-    /// What becomes of a user's push tokens.
+    /// Changes a user's push tokens.
     Token(Box<TokenChange>),
-    /// What becomes of who follows this shard's log from outside.
+    /// Changes a log follower's state.
     Follow(Follow),
     /// Removes a copy of an erased user's words.
     Redact(Box<Redaction>),
-    /// Something about media.
+    /// A media command.
     Media(Box<MediaStep>),
-    /// Something about bots.
+    /// A bot command.
     Bot(Box<BotStep>),
 }
 
-/// A message to recall. What it states of the message the proposer has read in the log, where it never changes.
+/// Recalls a message. The proposer reads the message's details from the log, where they cannot change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recall {
-    /// Where the message is.
+    /// The message's conversation.
     pub conversation: ConversationId,
-    /// Who recalls it.
+    /// The recalling user.
     pub actor: UserId,
-    /// Names the recall once within (conversation, actor).
+    /// Idempotency key, unique within (conversation, actor).
     pub request: ClientMsgId,
     /// As in [`Send::checked_upto`]; set by the proposer.
     pub checked_upto: u64,
-    /// The message's place.
+    /// The message's seq_id.
     pub seq: SeqId,
-    /// The message's ordinal; it has one of its own, for only what counts is recalled.
+    /// The message's ordinal. It is unique, because only countable messages can be recalled.
     pub ordinal: Ordinal,
-    /// Who sent it.
+    /// The message's sender.
     pub sender: UserId,
     /// Whether an operator recalls it, in the sender's name.
     pub by_operator: bool,
 }
 
-/// How long records are kept; both 0: for ever.
+/// A retention policy. If both fields are 0, records are kept forever.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Retention {
-    /// Records older than this may go; 0: whatever their age.
+    /// Only records older than this may be removed. 0 means that age does not protect a record.
     pub age_ms: u64,
-    /// So many of the newest records stay, whatever becomes of the others; 0: no matter how many.
+    /// This many of the newest records are always kept. 0 means that only `age_ms` applies.
     pub records: u64,
 }
 
 /// A message to append.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Send {
-    /// Where to.
+    /// The target conversation.
     pub conversation: ConversationId,
-    /// Who sends.
+    /// The sender.
     pub sender: UserId,
-    /// The connection it came over, so that this one gets the answer and not also a copy; 0 if none.
+    /// The connection that sent it, or 0 if none. That connection gets the response instead of a delivery.
     pub origin: ConnectionId,
-    /// Names the message once within (conversation, sender).
+    /// Idempotency key, unique within (conversation, sender).
     pub client_msg_id: ClientMsgId,
-    /// What it is; must be countable.
+    /// The record kind, which must be countable.
     pub kind: RecordKind,
     /// Hash of kind and body, see [`Send::hash_of`].
     pub body_hash: BodyHash,
-    /// The generation number of the last `Seal` under whose lease older ids were looked up; 0: not looked up
-    /// (the fast path).
+    /// The generation of the last `Seal` covered by the lease under which this id was looked up among older ids. 0 if
+    /// it was not looked up (the fast path).
     pub checked_upto: u64,
     /// Opaque.
     pub body: Bytes,
 }
 
 impl Command {
-    /// Where the id of a command is looked up that names itself once within its conversation, and makes a record beside those of sends.
+    /// The conversation and `checked_upto` field of a command other than a send that has an idempotency key and appends
+    /// a record.
     pub(crate) fn named(&mut self) -> Option<(ConversationId, &mut u64)> {
         match self {
             Command::Recall(recall) => Some((recall.conversation, &mut recall.checked_upto)),
@@ -303,13 +309,13 @@ impl Command {
 }
 
 impl Send {
-    /// The hash that tells a retry from another message under the same id.
+    /// The hash that distinguishes a retry from a different message with the same id.
     pub fn hash_of(kind: RecordKind, body: &[u8]) -> BodyHash {
         BodyHash(xxhash_rust::xxh3::xxh3_64_with_seed(body, u64::from(kind.0)))
     }
 }
 
-/// What an account begins with.
+/// An account's initial data.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct AccountSeed {
     /// argon2id PHC string; empty: no password (imported), tokens only.
@@ -321,27 +327,27 @@ pub struct AccountSeed {
 pub struct GroupChange {
     /// The group.
     pub group: ConversationId,
-    /// Who asks; decides what is allowed.
+    /// The requesting user, whose role determines what is allowed.
     pub actor: UserId,
-    /// Names the change once within (group, actor).
+    /// Idempotency key, unique within (group, actor).
     pub request: ClientMsgId,
     /// As in [`Send::checked_upto`]; set by the proposer.
     pub checked_upto: u64,
-    /// Who owns the group if this change makes its owner leave; 0: nobody was sought. Set by the proposer, which may look
-    /// at all members as apply may not; apply refuses one who is not a member after the change.
+    /// The new owner if this change removes the current one, or 0 if none was looked for. The proposer sets it, because
+    /// it may scan all members and apply may not. Apply refuses an heir who is not a member after the change.
     pub heir: UserId,
-    /// Users to add. Members already are skipped.
+    /// Users to add. Existing members are skipped.
     pub add: Vec<UserId>,
-    /// Users to remove; only `[actor]` means leaving.
+    /// Users to remove. Exactly `[actor]` means that the actor is leaving.
     pub remove: Vec<UserId>,
-    /// Most members that whoever proposes it allows any group; 0: as many as there may ever be.
+    /// The proposer's limit on members per group. 0 means the hard limit.
     pub members_max: u32,
-    /// The link by which the actor joins, whatever the group says of others.
+    /// The invite link through which the actor joins, regardless of the group's join policy.
     pub link: Option<LinkId>,
 }
 
 impl GroupChange {
-    /// A change as it is asked for; what the proposer has to add is not known yet.
+    /// Creates a change as requested, leaving the proposer's fields unset.
     pub fn new(
         group: ConversationId,
         actor: UserId,
@@ -354,7 +360,7 @@ impl GroupChange {
     }
 }
 
-/// How far a member has received and read.
+/// A member's new delivered and read positions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CursorMove {
     /// The conversation.
@@ -369,102 +375,104 @@ pub struct CursorMove {
     pub read_ordinal: Ordinal,
 }
 
-/// Something one shard asks of another, through the numbered outbox. Total: a refusal is an outcome, not an error.
+/// A message from one shard to another, sent through the numbered outbox. Applying one cannot fail: a refusal is an
+/// outcome, not an error.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Effect {
     /// To the user's home: create the account whose name was claimed.
     CreateAccount {
         /// Allocated by the name's shard.
         user: UserId,
-        /// What it is called.
+        /// The group's name.
         name: String,
-        /// What was claimed, if that is not the name itself.
+        /// The confusable skeleton that was claimed, if it differs from the name.
         look: Option<String>,
-        /// What it begins with.
+        /// The account's initial data.
         seed: AccountSeed,
     },
     /// To the name's shard: the account exists, the claim is final.
     ConfirmName {
-        /// What was claimed.
+        /// The claimed name or skeleton.
         name: String,
         /// Its account.
         user: UserId,
     },
-    /// To the shard of another name: an account's looks like it, so nobody else gets it.
+    /// To another name's shard: reserve that name, because it is confusable with this account's.
     HoldName {
         /// The other name.
         name: String,
         /// The account.
         user: UserId,
-        /// The request that claimed the account's own.
+        /// The request that claimed the account's own name.
         request: ClientMsgId,
     },
     /// To the peer's home: the initiator opened a 1:1.
     OpenPeer {
-        /// Who asked.
+        /// The requesting user.
         initiator: UserId,
-        /// Whose home this is.
+        /// The user whose home shard this is.
         peer: UserId,
     },
-    /// To the conversation's shard: what one home shard grants. `may_send` of a side is the AND of both homes' bits.
+    /// To the conversation's shard: one home shard's write permissions. A user may send only if both home shards allow
+    /// it.
     GrantDirect {
         /// The 1:1.
         conversation: ConversationId,
-        /// Whose home speaks.
+        /// The user whose home shard sent this.
         home_of: UserId,
         /// Whether, as far as this home knows, the lower user may send.
         low_may_send: bool,
         /// Whether the higher user may.
         high_may_send: bool,
-        /// Whether the user whose home speaks exists at all.
+        /// Whether the user `home_of` exists.
         exists: bool,
     },
-    /// To the initiator's home: what the peer's home found, so that a 1:1 with nobody can be asked for again.
+    /// To the initiator's home: whether the peer exists, so that a 1:1 with a nonexistent user can be requested again.
     PeerAnswered {
-        /// Who asked.
+        /// The requesting user.
         initiator: UserId,
-        /// Who was asked for.
+        /// The requested peer.
         peer: UserId,
         /// Whether there is such an account.
         exists: bool,
     },
-    /// To a user's home: somebody wants something of him that concerns a group, or has answered what he wanted.
+    /// To a user's home: a request concerning a group, or the response to the user's own request.
     OfGroup {
-        /// What it is.
+        /// The kind of notification.
         news: News,
-        /// Who.
+        /// The recipient.
         user: UserId,
-        /// Who does it.
+        /// The acting user.
         by: UserId,
         /// The group.
         group: ConversationId,
-        /// What it is called.
+        /// The group's name.
         name: String,
     },
-    /// To the home of the higher of two ids: what has become of their friendship.
+    /// To the home of the higher user id: a change to the friendship.
     Befriended(Box<Befriended>),
-    /// Back to the home of the lower: there is no place for what it has decided, which this repeats.
+    /// Back to the home of the lower user id: the other user has no room for the change, which is echoed here.
     BefriendedInVain(Box<Befriended>),
-    /// To a push token's place: somebody has registered it.
+    /// To a push token's shard: a user has registered the token.
     TokenClaimed(Box<TokenHeld>),
-    /// To a push token's place: who has registered it has no use for it any more.
+    /// To a push token's shard: its holder has unregistered it.
     TokenFreed(Box<TokenHeld>),
-    /// To the home of who had a push token: somebody else has registered it.
+    /// To the home of a push token's previous holder: another user has registered it.
     TokenTaken(Box<TokenHeld>),
-    /// To the home of a bot: whose it is.
+    /// To a bot's home: sets its owner.
     BotOwned {
         /// The bot.
         bot: UserId,
         /// Its owner.
         owner: UserId,
-        /// Whether that one may do nothing now.
+        /// Whether the owner is currently barred from acting.
         rests: bool,
     },
-    /// To the home of who owns a bot: he does not, or not any more.
+    /// To an owner's home: the account did not become their bot, or no longer is.
     BotGone {
-        /// What was to be his bot.
+        /// The bot's account.
         bot: UserId,
-        /// Whose home this is.
+        /// The user whose home shard this is.
         owner: UserId,
     },
 }

@@ -21,10 +21,10 @@ use crate::state::{ErasedRow, Key};
 use crate::store::Row;
 use crate::{Error, Redaction, Result};
 
-/// Of each user the erasure that was asked for last.
+/// Each user's most recently requested erasure.
 pub type Erased = BTreeMap<UserId, ErasedRow>;
 
-/// The erasures that a segment notes. Reads files.
+/// Returns the erasures noted in a segment. Reads files.
 pub fn noted(segment: &Arc<Segment>) -> Result<Erased> {
     let shard = segment.span().shard;
     let mut erased = Erased::new();
@@ -42,7 +42,7 @@ pub fn noted(segment: &Arc<Segment>) -> Result<Erased> {
                     erased.insert(user, one);
                 }
             }
-            // A block begins with rows before the one that was asked for.
+            // Iteration starts at a block boundary, so earlier rows may come first.
             key if key < Key::Erased(UserId(0)) => {}
             _ => break,
         }
@@ -50,7 +50,7 @@ pub fn noted(segment: &Arc<Segment>) -> Result<Erased> {
     Ok(erased)
 }
 
-/// The last entry whose log time is not after `time`, among those that left something in segments. Reads files.
+/// Returns the last entry with a log time at or before `time`, among entries that left data in segments. Reads files.
 pub fn last_entry_at(set: &SegmentSet, time: TimeMs) -> Result<LogIndex> {
     let mut last = LogIndex(0);
     for segment in set.segments() {
@@ -69,8 +69,9 @@ pub fn last_entry_at(set: &SegmentSet, time: TimeMs) -> Result<LogIndex> {
     Ok(last)
 }
 
-/// Writes what holds bodies of erased messages once more, without them, to another disk; the newest segment in any case, unless it
-/// notes all of them. States what was written: each takes the place of the segment with the same seals. Reads every record.
+/// Rewrites every segment that holds erased bodies to another disk, without those bodies. The newest segment is also
+/// rewritten if any erasure is not noted yet. Returns the new segments, each of which replaces the one with the same
+/// seals. Reads every record.
 pub fn rewrite(disk: &Arc<dyn Disk>, set: &SegmentSet, erased: &Erased) -> Result<Vec<SegmentInfo>> {
     let missing = missing_erasures(set, erased)?;
     let (copies, rows) = copies_and_rows(set, &missing)?;

@@ -1,4 +1,4 @@
-//! What can go wrong when ordering, with the facts inside.
+//! The sequencer's error type.
 
 use logstore::id::{Bucket, ConversationId, LogIndex, NodeId, SeqId, ShardId};
 
@@ -8,7 +8,7 @@ use crate::{Capacity, Level};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The log below failed.
+    /// The log store failed.
     #[error(transparent)]
     Log(#[from] logstore::Error),
     /// Consensus failed or has stopped.
@@ -16,100 +16,100 @@ pub enum Error {
     Raft {
         /// The shard.
         shard: ShardId,
-        /// What openraft said.
+        /// The message from openraft.
         what: String,
     },
-    /// The shard takes nothing for now; its log was not touched.
+    /// The shard is not accepting proposals for now. Nothing was appended.
     #[error("shard {shard} takes nothing for now: {why:?}")]
     Refused {
         /// The shard.
         shard: ShardId,
-        /// Why not.
+        /// The reason.
         why: Capacity,
     },
-    /// What is asked for lies where the log cannot be read, or is not what was written. Other reads go on.
+    /// The requested records are in an unreadable or corrupt part of the log. Other reads are unaffected.
     #[error("conversation {conversation} of shard {shard} cannot be read: {source}")]
     Unreadable {
         /// The shard.
         shard: ShardId,
-        /// Whose records were asked for.
+        /// The conversation being read.
         conversation: ConversationId,
-        /// Which file, and where in it.
+        /// The cause, with the file and offset.
         source: Box<Error>,
     },
-    /// What a generation holds cannot become a segment, and trying again will not help before something is repaired.
+    /// A generation cannot be written as a segment. Retrying will not help until the cause is repaired.
     #[error("shard {shard} cannot be sealed (seal {generation}): {what}")]
     CannotSeal {
         /// The shard.
         shard: ShardId,
         /// The oldest seal that has no segment.
         generation: u64,
-        /// Why not.
+        /// The reason.
         what: String,
     },
-    /// A node of the cluster cannot be called by what is written of it.
+    /// A node's configured address is unusable.
     #[error("node {node} at {address:?}: {what}")]
     NodeAddress {
         /// The node.
         node: NodeId,
-        /// What is written.
+        /// The configured address.
         address: String,
-        /// What is wrong with it.
+        /// The reason.
         what: String,
     },
-    /// By its certificate no other node would take this one for what it is.
+    /// Other nodes would not accept this node's certificate as its identity.
     #[error("the certificate for other nodes cannot be used: {what}")]
     Certificate {
-        /// What is wrong with it.
+        /// The reason.
         what: String,
     },
-    /// Another node does not take this one for one of its cluster.
+    /// Another node does not accept this node as a member of its cluster.
     #[error("node {node} refuses this one: {what}")]
     NotOneOfThem {
-        /// Who refuses.
+        /// The refusing node.
         node: NodeId,
-        /// Why.
+        /// The reason.
         what: String,
     },
-    /// Another process is this node: its directory is a copy of this one, or this one of that.
+    /// Another process is running as this node: one of the two data directories is a copy of the other.
     #[error("node {node} runs already at {address}: a copy of its data directory is no other node")]
     Twin {
-        /// Both.
+        /// The node id that both use.
         node: NodeId,
-        /// Where the others reach it.
+        /// The address at which peers reach the other process.
         address: String,
     },
-    /// What was to be said of the cluster is too long, or too much is said already.
+    /// A cluster metadata item is too long, or there are too many items.
     #[error("{name:?} is not kept for the cluster: there is a limit to names, what is said, and their number")]
     NotTold {
         /// The name.
         name: String,
     },
-    /// The lead of a shard did not move.
+    /// A leadership transfer failed.
     #[error("shard {shard} is not handed over to node {to}: {what}")]
     NotHandedOver {
         /// The shard.
         shard: ShardId,
-        /// Who was to lead.
+        /// The intended leader.
         to: NodeId,
-        /// Why that one does not.
+        /// The reason.
         what: String,
     },
     /// The shard is not hosted here.
     #[error("shard {0} is not on this node")]
     NoSuchShard(ShardId),
-    /// Reading around damage, no shard was found that knows which shards there are.
+    /// In read-only recovery mode, no readable shard was found that has the list of shards.
     #[error("no shard on this node has a state that can be read: nothing can be served")]
     NothingSound,
     /// No shard here owns a bucket: a part of the cluster's shards is missing from this journal.
     #[error("no shard on this node owns bucket {0}")]
     NoOwner(Bucket),
-    /// The operating system gave no thread, or one of ours ended.
+    /// A thread could not be spawned, or has exited.
     #[error("the {what} thread: {source}")]
     Thread {
-        /// What it is for.
+        /// The thread's purpose.
         what: &'static str,
-        /// Why not.
+        /// The cause.
         source: std::io::Error,
     },
     /// An entry's payload does not decode.
@@ -121,7 +121,7 @@ pub enum Error {
         index: LogIndex,
         /// Where decoding stopped.
         offset: usize,
-        /// What was expected.
+        /// The expected input.
         what: &'static str,
     },
     /// A level was asked for that this build does not know.
@@ -136,18 +136,18 @@ pub enum Error {
         key: String,
         /// Where decoding of its value (or of its key) stopped.
         offset: usize,
-        /// What was expected there.
+        /// The expected input.
         what: &'static str,
     },
-    /// Sealed rows of state, each readable, do not make one state.
+    /// Sealed state rows are individually readable but inconsistent with each other.
     #[error("shard {shard}: sealed rows do not make a state: {what}")]
     Rows {
         /// The shard.
         shard: ShardId,
-        /// What is wrong.
+        /// The inconsistency.
         what: String,
     },
-    /// A record given for the dedup window cannot belong there.
+    /// A record loaded into the dedup window cannot belong there.
     #[error("shard {shard}, record {seq} of {conversation} in entry {index}: {what}")]
     Window {
         /// The shard.
@@ -158,7 +158,7 @@ pub enum Error {
         seq: SeqId,
         /// Its entry.
         index: LogIndex,
-        /// Why not.
+        /// The reason.
         what: &'static str,
     },
     /// Sealed rows of state cannot be read now.
@@ -166,34 +166,34 @@ pub enum Error {
     SealedState {
         /// The shard.
         shard: ShardId,
-        /// Why not.
+        /// The cause.
         source: std::io::Error,
     },
-    /// What is sealed changed every time rows were read.
+    /// The sealed state changed during every attempt to read rows from it.
     #[error("shard {shard}: its sealed state changes faster than it can be read; try again")]
     Restless {
         /// The shard.
         shard: ShardId,
     },
-    /// A state store is not what was written: it is only a cache, discard it and make it anew from segments.
+    /// A state store is corrupt. It is only a cache: discard it and rebuild it from segments.
     #[error("state store {path} of shard {shard}: {what}")]
     StoreDamaged {
         /// The file, relative to the data directory.
         path: String,
-        /// Whose it is.
+        /// The shard.
         shard: ShardId,
-        /// What does not fit.
+        /// The inconsistency.
         what: String,
     },
-    /// A delta that does not follow what a state store has absorbed.
+    /// A delta does not directly follow the last one applied to the state store.
     #[error("state store {path}: {what}")]
     NotNext {
         /// The file, relative to the data directory.
         path: String,
-        /// Why not.
+        /// The reason.
         what: String,
     },
-    /// Journal and segments of a shard do not meet: one of them is of another time, or was removed.
+    /// A shard's journal and segments do not join up: one of them is from a different point in time, or was removed.
     #[error(
         "shard {shard}: its segments reach up to entry {sealed}, and its journal holds entries after {purged} up to {last}: \
          they are not of the same time"
@@ -203,7 +203,7 @@ pub enum Error {
         shard: ShardId,
         /// The last entry in segments; 0: none.
         sealed: LogIndex,
-        /// The last entry the journal has let go of.
+        /// The last entry purged from the journal.
         purged: LogIndex,
         /// The last entry of the journal.
         last: LogIndex,
@@ -223,15 +223,15 @@ pub enum Error {
     Timeout {
         /// The shard.
         shard: ShardId,
-        /// What was waited for.
+        /// The operation that timed out.
         what: &'static str,
-        /// How long.
+        /// The timeout, in milliseconds.
         ms: u64,
     },
 }
 
 impl Error {
-    /// Whether a part of the log cannot be read, or is not what was written.
+    /// Whether part of the log is unreadable or corrupt.
     pub fn is_damage(&self) -> bool {
         match self {
             Error::Log(error) => error.is_damage(),
@@ -240,7 +240,8 @@ impl Error {
         }
     }
 
-    /// The same, as what keeps a conversation from being read.
+    /// Wraps a corruption error as `Unreadable` for this conversation, and counts it. Other errors are returned
+    /// unchanged.
     pub fn of_read(self, shard: ShardId, conversation: ConversationId) -> Error {
         if !self.is_damage() || matches!(self, Error::Unreadable { .. }) {
             return self;

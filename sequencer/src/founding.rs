@@ -1,4 +1,5 @@
-//! Shards that begin with content: laid out as segments and journal in a data directory in which no node has run.
+//! Bootstraps shards with initial content, by writing segments and a journal into a data directory that no node has
+//! used.
 //!
 //! ```text
 //! entry   0 --------------------------- 1 ----------------------------- 2
@@ -6,9 +7,13 @@
 //!         |  records up to `window_from`|  later records, all rows      |
 //! ```
 //!
-//! What always holds: a node that starts on it finds what it would find had it sealed that content itself. Ids of older records are
-//! looked for in segments, those of the last minutes are in the dedup window, which is as long as apply promises. No id
-//! that is given out from then on, to a record or an account, is one that is there already. Nothing is a node's data directory by this alone: it needs an identity, which comes last.
+//! Invariants:
+//!
+//! - A node that starts on the directory finds what it would have found had it sealed the content itself. Ids of older
+//!   records are looked up in segments. Those of the last few minutes are in the dedup window, which is as long as
+//!   apply guarantees.
+//! - No record or account id issued later collides with one in the content.
+//! - The result is not a node's data directory until it has an identity, which is written last.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,33 +38,34 @@ use crate::state::{EndedGeneration, ErasedRow, Key, OwnRow, ShardRow};
 use crate::store::Row;
 use crate::{Error, Result};
 
-/// The entry that rows are said to have been changed by.
+/// The entry index that rows record as their last change.
 pub const CONTENT_INDEX: LogIndex = LogIndex(2);
-/// The entry that older records are said to come from.
+/// The entry index assigned to older records.
 const OLDER_INDEX: LogIndex = LogIndex(1);
-/// The last entry there is.
+/// The last entry of a new shard.
 const LAST: LogId = LogId { term: Term(1), leader: NodeId(0), index: CONTENT_INDEX };
 /// The seal that holds older records.
 const OLDER: SegmentOrdinal = SegmentOrdinal(1);
 /// The seal that holds all else.
 const LATER: SegmentOrdinal = SegmentOrdinal(2);
-/// A shard's sections continue in files after so much of each: all shards are written at once.
+/// Each section spills to a file above this size. It is small because all shards are written at once.
 const SPOOL_BYTES: usize = 256 << 10;
-/// The table and the outboxes of new shards begin with these.
+/// The initial table epoch and outbox incarnation.
 const FIRST: u64 = 1;
 
-/// What new shards begin with, beside their content.
+/// Parameters of the new shards, other than their content.
 #[derive(Clone, Copy, Debug)]
 pub struct NewShards {
     /// The node they are on.
     pub node: NodeId,
     /// Their history.
     pub history: HistoryId,
-    /// How many.
+    /// The number of shards.
     pub shards: u16,
     /// The log time, not below any time in the content.
     pub time: TimeMs,
-    /// Ids of later records are in the dedup window: not above `time`, and two minutes back at least when the node starts.
+    /// Records after this time go into the dedup window. It must not be after `time`, and must be at least two minutes
+    /// in the past when the node starts.
     pub window_from: TimeMs,
     /// The highest id of a record in the content.
     pub last_record: ServerMsgId,
@@ -67,7 +73,7 @@ pub struct NewShards {
     pub last_user: UserId,
 }
 
-/// Where a shard's log goes on: the last entry in its segments.
+/// The last entry in a new shard's segments, after which its log continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Planted {
     /// The shard.
@@ -76,8 +82,8 @@ pub struct Planted {
     pub sealed: LogId,
 }
 
-/// Takes in the content of new shards: first all records in the order of (bucket, conversation, seq), then all rows in the
-/// order of keys.
+/// Accepts the content of new shards: first all records in (bucket, conversation, seq) order, then all rows in key
+/// order.
 pub struct Content<'a> {
     shards: Vec<NewShard<'a>>,
     own: Vec<OwnRow>,
@@ -85,7 +91,7 @@ pub struct Content<'a> {
     last_older: Option<ConversationId>,
     in_both: &'a InBoth,
     erased: Vec<DeltaRow>,
-    /// Whether the shards' own rows are written, which lie between those of others.
+    /// Whether the shards' own rows have been written. Their keys sort between those of other rows.
     has_own_rows: bool,
 }
 
@@ -95,7 +101,7 @@ struct NewShard<'a> {
     stored: u64,
 }
 
-/// Conversations with older and later records: those of which something was said in the last minutes.
+/// Conversations with records in both segments: those that were active in the last few minutes.
 type InBoth = RefCell<HashSet<ConversationId>>;
 
 /// Writes segments and manifests of new shards on a disk that has none; `fill` gives their content.
@@ -138,7 +144,7 @@ fn no_segment(_: ConversationId) -> logstore::Result<Option<SegmentOrdinal>> {
     Ok(None)
 }
 
-/// Makes the journal of shards whose logs go on behind their segments.
+/// Creates the journal for new shards, with each log continuing after its segments.
 pub fn plant(disk: &Arc<dyn Disk>, options: JournalOptions, node: NodeId, shards: &[Planted]) -> Result<()> {
     let journal = Journal::open(disk.clone(), options, Box::new(|_| {}))?;
     for Planted { shard, sealed } in shards {
@@ -171,7 +177,7 @@ fn durable(start: impl FnOnce(Completion)) -> Result<()> {
 }
 
 impl<'a> Content<'a> {
-    /// Adds a record, or where some were; what it says of its entry does not count.
+    /// Adds a record or a trimmed range. Its entry index is overwritten.
     pub fn item(&mut self, mut item: Item) -> Result<()> {
         let (conversation, is_older) = (item.conversation(), item.time() <= self.window_from);
         match (is_older, self.last_older == Some(conversation)) {
@@ -198,7 +204,7 @@ impl<'a> Content<'a> {
         Ok(self.shard_of(place)?.later.push_delta(&row)?)
     }
 
-    /// Writes what shards say of themselves, once: all records have come, and all rows that lie before.
+    /// Writes each shard's own row, once. Call it after all records and all rows with lower keys.
     fn own_rows(&mut self) -> Result<()> {
         if std::mem::replace(&mut self.has_own_rows, true) {
             return Ok(());
@@ -213,10 +219,10 @@ impl<'a> Content<'a> {
         Ok(())
     }
 
-    /// Notes in every shard that a user's messages of a time not after `asked` were erased, and are not in the content; users ascend, and
-    /// come before all rows.
+    /// Notes in every shard that a user's messages up to the time `asked` were erased and are not in the content. Call
+    /// it in ascending user order, before adding any row.
     pub fn note_erased(&mut self, user: UserId, asked: TimeMs) {
-        // Of this log nothing: entries here are not those that the messages came with.
+        // Covers no entry of this log, because its indexes are not those that the messages originally had.
         let row = Row::Erased(ErasedRow { upto: LogIndex(0), asked });
         self.erased.push(DeltaRow { key: Key::Erased(user).encode(), value: Some(row.encode()) });
     }
@@ -256,13 +262,13 @@ fn span(shard: ShardId, seal: SegmentOrdinal) -> Span {
     Span { shard, first: seal, last: seal, level: Level(0), after: LogIndex(seal.0 - 1), upto: LogIndex(seal.0) }
 }
 
-/// As a Seal leaves it: only its own generation is in the dedup window.
+/// The shard row as a `Seal` would leave it, with only that seal's generation in the dedup window.
 fn shard_row(own: OwnRow, seal: SegmentOrdinal, floor: Option<TimeMs>) -> ShardRow {
     let ended = EndedGeneration { number: seal.0, after: LogIndex(seal.0 - 1), ended: own.time };
     ShardRow { applied: LogIndex(seal.0), generation: seal.0, own, floor, window: vec![ended] }
 }
 
-/// One a shard: the cluster's numbers are everybody's, so that no shard gives out one that another did.
+/// One row per shard. Each gets the cluster-wide highest ids, so that no shard reissues another's id.
 fn own_rows(new: &NewShards) -> Vec<OwnRow> {
     let table: Vec<(Bucket, Bucket, ShardId)> = even_table(new.shards);
     let of = |shard: ShardId| {
@@ -277,7 +283,7 @@ fn own_rows(new: &NewShards) -> Vec<OwnRow> {
     table.iter().map(|(.., shard)| of(*shard)).collect()
 }
 
-/// This node alone votes.
+/// A checkpoint with this node as the only voter.
 fn checkpoint(node: NodeId) -> Checkpoint {
     let at = raft_log_id_of(LogId { index: OLDER_INDEX, ..LAST });
     Checkpoint { sealed: raft_log_id_of(LAST), membership: Membership::new(Some(at), only_voter(node)) }

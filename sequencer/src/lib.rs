@@ -1,5 +1,5 @@
-//! Puts messages in order: Raft groups (shards) over the shared journal, and the deterministic state
-//! that says what an entry means.
+//! Orders messages. Each shard is a Raft group on the shared journal, with a deterministic state machine that applies
+//! its entries.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 

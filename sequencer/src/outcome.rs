@@ -1,4 +1,4 @@
-//! What applying an entry states: an outcome per command, and the records it made.
+//! The results of applying an entry: one outcome per command, and the records created.
 
 use std::sync::Arc;
 
@@ -8,10 +8,10 @@ use logstore::{BodyPlace, RecordHead};
 
 use crate::Marks;
 
-/// What became of one command.
+/// The result of one command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Done; nothing to tell.
+    /// The command succeeded and returns nothing.
     Done,
     /// The message is in the log (now, or since an earlier attempt).
     Sent(Stored),
@@ -28,9 +28,9 @@ pub enum Outcome {
     Group {
         /// The membership record.
         seq: SeqId,
-        /// Who was added by it.
+        /// The users it added.
         added: Vec<UserId>,
-        /// Who was removed by it.
+        /// The users it removed.
         removed: Vec<UserId>,
     },
     /// Effects were applied (or had been): this shard has applied the sender's up to `last`.
@@ -43,7 +43,7 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// What it holds in memory beside itself.
+    /// Heap memory owned by this value, in bytes.
     pub(crate) fn heap_bytes(&self) -> usize {
         match self {
             Outcome::Group { added, removed, .. } => size_of_val(&added[..]) + size_of_val(&removed[..]),
@@ -55,7 +55,7 @@ impl Outcome {
 /// Where a message is in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stored {
-    /// Its place in the conversation.
+    /// Its seq_id.
     pub seq: SeqId,
     /// The id the server gave it.
     pub server_msg_id: ServerMsgId,
@@ -65,11 +65,11 @@ pub struct Stored {
     pub duplicate: bool,
 }
 
-/// Why a command changed nothing. Those marked *may turn out otherwise* end the sender's epoch.
+/// The reason why a command changed nothing. Refusals marked *temporary* end the sender's epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The shard does not own the conversation's bucket. *May turn out otherwise.*
+    /// The shard does not own the conversation's bucket. *Temporary.*
     WrongShard,
     /// There is no such conversation.
     NoSuchConversation,
@@ -83,51 +83,51 @@ pub enum Refusal {
     NameTaken,
     /// The same id was used with another body.
     IdempotencyConflict,
-    /// The id is more than 30 s ahead of the log's time. *May turn out otherwise.*
+    /// The id is more than 30 s ahead of log time. *Temporary.*
     ClockSkew,
-    /// The id is older than anything the log can still tell apart.
+    /// The id is too old for the log to tell whether it is a retry.
     Expired,
-    /// The id is older than the window and was not looked up far enough. *May turn out otherwise.*
+    /// The id is older than the dedup window, and its lookup did not cover enough seals. *Temporary.*
     Retry,
-    /// The session is unknown, over, or its secret was used before.
+    /// The session is unknown or expired, or its secret was already used.
     SessionOver,
     /// The cursor is ahead of the conversation's head.
     CursorAhead,
     /// A table is at its limit (members, intervals, sessions, names pending).
     LimitReached,
-    /// Numbers of effects do not follow each other.
+    /// There is a gap in the effects' numbers.
     EffectGap,
-    /// A merge does not take whole segments of one level, or not between 2 and 64 of them.
+    /// A merge does not cover between 2 and 64 whole segments of one level.
     MergeMisfit,
     /// There is no such record.
     NoSuchRecord,
-    /// The conversation is being imported: nobody sees it before all of it is there.
+    /// The conversation is being imported, and is hidden until the import completes.
     Importing,
-    /// The conversation has records: nothing is imported into it.
+    /// The conversation already has records, so nothing can be imported into it.
     NotEmpty,
-    /// What is imported does not follow what is there, or is of another import.
+    /// The import step does not follow the existing data, or belongs to another import.
     ImportMisfit,
-    /// Members do not write for now. What was refused is not sent again by itself: it is a new message by then.
+    /// The member is muted. The message is not resent automatically: a later attempt is a new message.
     Muted,
     /// Only owner and admins write here.
     AdminsPost,
     /// The group is dissolved.
     Dissolved,
-    /// The member has written just now, and the group's slow mode wants him to wait. What was refused is not sent again by itself, either.
+    /// The member must wait because of the group's slow mode. The message is not resent automatically.
     TooSoon {
-        /// For how long, by the log's time.
+        /// The remaining wait, in milliseconds of log time.
         wait_ms: u32,
     },
-    /// A link by which somebody wants to join is over, used up, taken back, or never was.
+    /// The invite link is expired, used up, revoked or unknown.
     NoSuchLink,
-    /// The entry's bytes do not decode: a defect of a proposer.
+    /// The entry does not decode, which indicates a bug in the proposer.
     Malformed,
     /// The command is above the shard's format level, which only `skein cluster upgrade` raises.
     NeedsUpgrade,
 }
 
 impl Refusal {
-    /// Whether the same command may be accepted later without anybody changing anything.
+    /// Whether the refusal is temporary: the same command may succeed later without anyone changing anything.
     pub fn may_turn_out_otherwise(self) -> bool {
         matches!(self, Refusal::WrongShard | Refusal::ClockSkew | Refusal::Retry)
     }
@@ -136,7 +136,7 @@ impl Refusal {
 /// A record that apply accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedRecord {
-    /// What apply states about it.
+    /// The record's metadata, as assigned by apply.
     pub head: RecordHead,
     /// The connection that sent it; 0 if none.
     pub origin: ConnectionId,
@@ -147,7 +147,7 @@ pub struct CommittedRecord {
 }
 
 impl CommittedRecord {
-    /// The body where it lies, in the entry's payload or beside it: no count of its owners is touched.
+    /// Borrows the body from the entry's payload or from `made_body`, without touching a reference count.
     pub fn body<'a>(&'a self, payload: &'a [u8]) -> &'a [u8] {
         match self.head.body {
             BodyPlace::InEntry { offset, len } => &payload[offset as usize..(offset + len) as usize],
@@ -169,20 +169,20 @@ pub struct CursorMoved {
     pub read: SeqId,
     /// The ordinal at the read cursor.
     pub read_ordinal: Ordinal,
-    /// What the member keeps of the conversation for himself, if that has changed: only his own devices hear of it.
+    /// The member's own conversation settings, if they changed. Delivered only to that user's devices.
     pub kept: Option<Kept>,
 }
 
-/// What a member keeps of a conversation for himself.
+/// A member's own settings and view of a conversation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Kept {
-    /// How he keeps it.
+    /// The settings.
     pub marks: Marks,
-    /// Nothing before it is shown to him.
+    /// Records before this one are hidden from the member.
     pub visible_from: SeqId,
-    /// The record that he has just hidden; 0: none.
+    /// The record that the member has just hidden, or 0 for none.
     pub hidden: SeqId,
-    /// What he has begun to write there; never empty.
+    /// The member's draft. Never an empty string.
     pub draft: Option<Arc<str>>,
 }
 
@@ -199,22 +199,22 @@ pub struct Applied {
     pub outcomes: Vec<Outcome>,
     /// Accepted records, in order.
     pub records: Vec<CommittedRecord>,
-    /// Records that came with an import, in order: in the log, and told to nobody.
+    /// Imported records, in order. They are stored but not delivered.
     pub imported: Vec<CommittedRecord>,
-    /// Whether conversations came to be seen that were imported: who is in them hears nothing of that in records.
+    /// Whether imported conversations became visible. No record announces this to their members.
     pub opened: bool,
-    /// Users who were given their row in a conversation, once for each.
+    /// Users for whom a member row was created, listed once per conversation.
     pub placed: Vec<UserId>,
     /// Cursors that moved.
     pub cursors: Vec<CursorMoved>,
     /// Whether effects were added to or removed from the outbox.
     pub outbox_changed: bool,
-    /// The generation that ended with this entry: all of it belongs to it.
+    /// The generation that this entry ended, if any. The whole entry belongs to that generation.
     pub sealed: Option<u64>,
 }
 
 impl Applied {
-    /// An entry that has done nothing yet.
+    /// Creates an empty result for an entry.
     pub fn new(shard: ShardId, index: LogIndex, time: TimeMs) -> Applied {
         Applied {
             shard,

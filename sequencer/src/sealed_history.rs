@@ -13,10 +13,11 @@ use crate::Level;
 use crate::state::{Key, OwnRow};
 use crate::store::Row;
 
-/// Where a directory a shard lies.
+/// The directory that holds one subdirectory per shard.
 const SEGMENTS: &str = "segments";
 
-/// The history that the newest segment of a shard says, of the first that has one; `None` if none is sealed. Reads one segment as a rule.
+/// The history id in the newest segment of the first shard that has one. `None` if nothing is sealed. Usually reads one
+/// segment.
 pub fn sealed_history(disk: &Arc<dyn Disk>) -> Option<HistoryId> {
     own_rows(disk).find_map(|own| own.history)
 }

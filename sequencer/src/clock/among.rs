@@ -1,7 +1,7 @@
-//! A node's clock among those of the others: it asks them what theirs show, and states a time that they can agree with.
+//! Cluster-checked clock: polls the other nodes' clocks and reports a time that agrees with them.
 //!
-//! What always holds: the time stated is never more than half a second off the median of all clocks known; no order, no
-//! deduplication and no durability depends on any of it, for the log's own time never goes back.
+//! Invariants: the reported time is never more than half a second from the median of all known clocks. Ordering,
+//! deduplication and durability do not depend on this, because log time never goes backwards.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,25 +16,26 @@ use super::peers::{Agreement, Ahead, OFF_MS, PeerClocks};
 use crate::raft::network::Transport;
 use crate::runtime::{self, Instant};
 
-/// How often the others are asked.
+/// Interval between polls of the peers.
 const ROUND: Duration = Duration::from_secs(1);
-/// The same at first, until all are known: nobody is elected in the first 600 ms of a group, and by then there may be a verdict.
+/// Polling interval at startup, until all peers are known. A group elects no leader in its first 600 ms, so the clock
+/// may have been checked by then.
 const FIRST_ROUND: Duration = Duration::from_millis(200);
-/// Who has not answered by then may stay away for long.
+/// Maximum number of fast rounds. A peer that has not answered by then may be down for a long time.
 const FIRST_ROUNDS: usize = 25;
-/// Who has not answered for so long is away: ten rounds, for answers are late on a busy machine.
+/// A peer that has not answered for this long counts as down. This is ten rounds, because a busy machine answers late.
 const AWAY: Duration = Duration::from_secs(10);
-/// An answer that takes longer says too little.
+/// Timeout for a poll. A slower response is too imprecise to use.
 const ANSWER_LIMIT: Duration = Duration::from_millis(400);
 
-/// A node's clock, held within what the others' clocks agree on.
+/// A node's clock, clamped to stay close to the cluster's median.
 pub(crate) struct ClockAmong {
     own: Arc<dyn Clock>,
     peers: Mutex<PeerClocks>,
     agreement: Mutex<Option<Agreement>>,
 }
 
-/// The others are asked as long as this lives.
+/// Guard that keeps the polling task running until it is dropped.
 pub(crate) struct Asking {
     _until: oneshot::Sender<()>,
 }
@@ -48,47 +49,48 @@ impl Clock for ClockAmong {
 }
 
 impl ClockAmong {
-    /// As long as nobody else is asked it states what it shows.
+    /// Wraps the local clock, whose time is reported unchanged until peers are polled.
     pub(crate) fn new(own: Arc<dyn Clock>) -> Arc<ClockAmong> {
         Arc::new(ClockAmong { own, peers: Mutex::default(), agreement: Mutex::default() })
     }
 
-    /// How far this node's clock is ahead of the median of all that are known, itself included; `None` if they are fewer than three.
+    /// Milliseconds by which this node's clock is ahead of the median of all known clocks, its own included. `None` if
+    /// fewer than three are known.
     pub(crate) fn off_ms(&self) -> Option<i64> {
         let own = Ahead::of(self.own.now(), Instant::now_here());
         self.agreement.lock().map(|agreement| agreement.off_ms(own))
     }
 
-    /// Whether it is so far off that others should lead.
+    /// Whether the local clock is so far off that other nodes should lead.
     pub(crate) fn is_off(&self) -> bool {
         self.off_ms().is_some_and(|off| off.abs() > OFF_MS)
     }
 
-    /// Whether another node answers.
+    /// Whether the peer has answered recently.
     pub(crate) fn hears(&self, peer: NodeId) -> bool {
         self.peers.lock().heard_at(peer).is_some_and(|at| Instant::now_here() - at <= AWAY)
     }
 
-    /// Whether another node's clock is known and as it should be.
+    /// Whether the peer's clock is known and within tolerance.
     pub(crate) fn is_right(&self, peer: NodeId) -> bool {
         let now = Instant::now_here();
         self.peers.lock().is_right(peer, Ahead::of(self.own.now(), now), now)
     }
 
-    /// How many milliseconds a log's time is ahead of the time stated here, if that is more than two right clocks can differ.
+    /// Milliseconds by which `log_time` is ahead of this clock, if that is more than two correct clocks can differ.
     pub(crate) fn behind_ms(&self, log_time: TimeMs) -> Option<u64> {
         let ahead = log_time.0.saturating_sub(self.now().0);
         (ahead > 2 * OFF_MS as u64).then_some(ahead)
     }
 
-    /// That it is off, in words for people.
+    /// A human-readable warning, if the local clock is off.
     pub(crate) fn trouble(&self) -> Option<String> {
         let off = self.off_ms().filter(|off| off.abs() > OFF_MS)?;
         let way = if off > 0 { "ahead of" } else { "behind" };
         Some(format!("this node's clock is {} ms {way} the other nodes': it leads only where no other can", off.abs()))
     }
 
-    /// Asks the others again and again, until what this returns is dropped.
+    /// Polls the peers until the returned guard is dropped.
     pub(crate) fn ask(self: &Arc<Self>, others: Vec<NodeId>, transport: Arc<dyn Transport>) -> Asking {
         let (until, mut ended) = oneshot::channel();
         let clock = self.clone();
@@ -112,7 +114,7 @@ impl ClockAmong {
         }
     }
 
-    /// Makes what was heard count; whether all others are known.
+    /// Recomputes the agreement from the samples. Returns whether all peers' clocks are known.
     fn judge(&self, others: &[NodeId]) -> bool {
         let now = Instant::now_here();
         let peers = self.peers.lock();
@@ -120,7 +122,7 @@ impl ClockAmong {
         others.iter().all(|other| peers.knows(*other, now))
     }
 
-    /// Says it once when the clock is off; whether it is.
+    /// Updates the offset metric, and warns once when the clock goes out of tolerance. Returns whether it is off.
     fn tell(&self, was_off: bool) -> bool {
         metrics::gauge!("skein_clock_off_seconds").set(self.off_ms().unwrap_or_default() as f64 / 1000.0);
         let trouble = self.trouble();

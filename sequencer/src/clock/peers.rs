@@ -1,9 +1,12 @@
-//! What the clocks of a cluster's nodes show: answers of peers in, verdicts out.
+//! Estimates clock offsets from the peers' responses and decides which clocks are wrong.
 //!
-//! What always holds: every clock is known by how far it is ahead of this node's *monotonic* one, so that a clock that is set, here or
-//! there, is found out at once and never taken for another's; with fewer than three clocks there is no verdict, for two that
-//! differ do not tell which is wrong, and what a third one showed before it went away does; the median is what one of the clocks shows, so
-//! that somebody is always right.
+//! Invariants:
+//!
+//! - Each clock is stored as an offset from this node's *monotonic* clock. A step in any wall clock, local or remote,
+//!   is therefore detected at once and never attributed to another node.
+//! - With fewer than three clocks there is no verdict, since two that differ do not show which is wrong. The last
+//!   reading of a third node that has gone down is enough to decide.
+//! - The median is the reading of one actual clock, so at least one node is always right.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -14,12 +17,13 @@ use crate::runtime::Instant;
 
 /// A clock that is further from the median than this is wrong.
 pub(crate) const OFF_MS: i64 = 500;
-/// Answers of a peer of which the surest counts.
+/// Number of samples kept per peer. The most precise one is used.
 const ANSWERS_MAX: usize = 8;
-/// So long a peer that says nothing any more keeps its place: a clock that drifts by 100 ppm is 60 ms elsewhere then. Beyond, it is asked
-/// only where there are not three without it. Its drift decides nothing then as long as the two others agree, for the median is between them.
+/// How long a silent peer's samples stay valid. A clock that drifts by 100 ppm moves 60 ms in this time. After that,
+/// they are used only if there would otherwise be fewer than three clocks. Their drift then has no effect while the
+/// other two clocks agree, because the median lies between those two.
 const KEPT: Duration = Duration::from_secs(600);
-/// What two clocks may drift or be slewed while [`ANSWERS_MAX`] answers come.
+/// Allowance for the drift or slew between two clocks over [`ANSWERS_MAX`] samples.
 const DRIFT_MS: i64 = 20;
 
 /// How many milliseconds a clock is ahead of this node's monotonic one.
@@ -31,14 +35,14 @@ impl Ahead {
         Ahead(clamped(shown.0).saturating_sub(clamped(at.since_start().as_millis() as u64)))
     }
 
-    /// What such a clock shows at a moment.
+    /// The time that a clock with this offset shows at `at`.
     pub(crate) fn shows(self, at: Instant) -> TimeMs {
         let since_start = clamped(at.since_start().as_millis() as u64);
         TimeMs(u64::try_from(self.0.saturating_add(since_start)).unwrap_or(0))
     }
 }
 
-/// No clock of ours will ever show more.
+/// Saturates at `i64::MAX`, which no real clock reaches.
 fn clamped(ms: u64) -> i64 {
     i64::try_from(ms).unwrap_or(i64::MAX)
 }
@@ -52,13 +56,13 @@ pub(crate) struct PeerClocks {
 #[derive(Clone, Copy, Debug)]
 struct Answer {
     ahead: Ahead,
-    /// Half the time the answer took: nobody knows when on the way the clock was read.
+    /// Uncertainty: half the round-trip time, since the clock may have been read at any point during it.
     doubt_ms: i64,
     at: Instant,
 }
 
 impl Answer {
-    /// Whether one clock that nobody has set may have given both.
+    /// Whether both samples could come from one clock that was not stepped in between.
     fn agrees_with(&self, other: &Answer) -> bool {
         let apart = self.ahead.0.saturating_sub(other.ahead.0).saturating_abs();
         apart <= self.doubt_ms + other.doubt_ms + DRIFT_MS
@@ -66,13 +70,13 @@ impl Answer {
 }
 
 impl PeerClocks {
-    /// A peer's clock showed this at some moment between the two.
+    /// Records that the peer's clock read `shown` at some time between `asked` and `answered`.
     pub(crate) fn heard(&mut self, peer: NodeId, shown: TimeMs, asked: Instant, answered: Instant) {
         let took = answered - asked;
         let answer =
             Answer { ahead: Ahead::of(shown, asked + took / 2), doubt_ms: (took / 2).as_millis() as i64, at: answered };
         let answers = self.answers.entry(peer).or_default();
-        // What cannot be true as well was before the clock was set.
+        // Samples that contradict the new one were taken before the clock was stepped.
         answers.retain(|older| older.agrees_with(&answer));
         if answers.len() == ANSWERS_MAX {
             answers.pop_front();
@@ -90,19 +94,20 @@ impl PeerClocks {
         self.answers.get(&peer)?.back().map(|answer| answer.at)
     }
 
-    /// What the peers' clocks say of any other one; `None` if they are fewer than two, those that are away included.
+    /// The bounds against which another clock is checked. `None` if fewer than two peers are known, counting those that
+    /// are down.
     pub(crate) fn agreement(&self, now: Instant) -> Option<Agreement> {
         let mut ahead: Vec<Ahead> = self.known(now).map(|(_, ahead)| ahead).collect();
         if ahead.len() < 2 {
             ahead = self.all().map(|(_, ahead, _)| ahead).collect();
         }
         ahead.sort_unstable();
-        // With one more clock among them the median, or the earlier of the two in the middle, is at this place.
+        // With one more clock added, this is the index of the median, or of the earlier of the two middle values.
         let middle = ahead.len() / 2;
         (ahead.len() >= 2).then(|| Agreement { earliest: ahead[middle - 1], latest: ahead[middle] })
     }
 
-    /// Whether a peer's clock is known, and as it should be, given what this node's own shows.
+    /// Whether the peer's clock is known and within tolerance, given this node's own offset.
     pub(crate) fn is_right(&self, peer: NodeId, own: Ahead, now: Instant) -> bool {
         let Some(median) = self.agreement(now).map(|agreement| agreement.median_with(own)) else { return false };
         self.known(now).any(|(known, ahead)| known == peer && ahead.0.abs_diff(median.0) <= OFF_MS as u64)
@@ -112,7 +117,7 @@ impl PeerClocks {
         self.all().filter(move |(.., heard)| now - *heard <= KEPT).map(|(peer, ahead, _)| (peer, ahead))
     }
 
-    /// Everybody who has ever answered, and when that was last.
+    /// Every peer that has ever answered, with its best offset and the time of its last response.
     fn all(&self) -> impl Iterator<Item = (NodeId, Ahead, Instant)> {
         self.answers.iter().filter_map(|(peer, answers)| {
             let surest = answers.iter().min_by_key(|answer| answer.doubt_ms)?;
@@ -121,7 +126,7 @@ impl PeerClocks {
     }
 }
 
-/// Any other clock that is between these two is the median itself.
+/// The two middle peer clocks. Any further clock that lies between them is itself the median.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Agreement {
     earliest: Ahead,
@@ -133,12 +138,12 @@ impl Agreement {
         own.clamp(self.earliest, self.latest)
     }
 
-    /// How far a clock is ahead of the median of them all, itself included.
+    /// Milliseconds by which `own` is ahead of the median of all clocks, itself included.
     pub(crate) fn off_ms(self, own: Ahead) -> i64 {
         own.0.saturating_sub(self.median_with(own).0)
     }
 
-    /// What a node may state whose own clock shows this: never more than [`OFF_MS`] off the median.
+    /// Clamps the local offset to within [`OFF_MS`] of the median. The result is the time that the node may report.
     pub(crate) fn hold(self, own: Ahead) -> Ahead {
         let median = self.median_with(own).0;
         Ahead(own.0.clamp(median.saturating_sub(OFF_MS), median.saturating_add(OFF_MS)))

@@ -1,4 +1,4 @@
-//! The fields of what begins an account and its sessions. Drawn in `docs/format.md`.
+//! Encoding of the commands that create accounts and sessions. See `docs/format.md` for the layouts.
 
 use logstore::id::{ClientMsgId, TimeMs, UserId};
 
@@ -22,7 +22,8 @@ pub(super) fn put_claim_name(
     }
 }
 
-/// `has_looks`: the command's kind says that the name looks otherwise than it is written.
+/// `has_looks`: the command kind indicates that the name's confusable skeletons follow, because they differ from the
+/// name.
 pub(super) fn read_claim_name(f: &mut Fields<'_>, has_looks: bool) -> Result<Command, Malformed> {
     let (request, name) = (ClientMsgId(f.u128()?), f.text()?);
     let seed = AccountSeed { password_phc: f.text()? };

@@ -1,6 +1,6 @@
-//! The fields of what is done with bots, and what a user's row says of them. Drawn in `docs/format.md`.
+//! Encoding of bot commands and of the bot data in a user's row. See `docs/format.md` for the layouts.
 //!
-//! What always holds: what is read would be written as it was.
+//! Invariant: re-encoding a decoded value yields the same bytes.
 
 use logstore::id::{TimeMs, UserId};
 
@@ -13,14 +13,14 @@ pub(super) const OWN: u8 = 70;
 const ADD_KEY: u8 = 71;
 pub(super) const DROP_KEY: u8 = 72;
 
-/// What an account has to do with bots.
+/// Tags for an account that owns bots and for one that is a bot.
 const OWNS: u8 = 1;
 const IS: u8 = 2;
 
-/// A key without a name.
+/// Encoded length of a key with an empty name.
 const KEY_LEN_MIN: usize = 56;
 
-/// The byte that says which step it is.
+/// Returns the step's kind byte.
 pub(super) fn kind_of(step: &BotStep) -> u8 {
     match step {
         BotStep::Own { .. } => OWN,
@@ -61,7 +61,7 @@ pub(super) fn read(kind: u8, f: &mut Fields<'_>) -> Result<BotStep, Malformed> {
     })
 }
 
-/// Writes what there is to say; of who has nothing to do with bots that is nothing.
+/// Writes an account's bot data. Writes nothing if the account neither owns a bot nor is one.
 pub(super) fn put_bots(out: &mut impl Sink, bots: &Bots) {
     match bots {
         Bots::Nothing => {}
@@ -78,7 +78,7 @@ pub(super) fn put_bots(out: &mut impl Sink, bots: &Bots) {
     }
 }
 
-/// Reads it, where there is something to say.
+/// Reads an account's bot data, which must be present.
 pub(super) fn read_bots(f: &mut Fields<'_>) -> Result<Bots, Malformed> {
     let bots = match f.u8()? {
         OWNS => Bots::Owns(read_users(f)?),

@@ -1,14 +1,14 @@
-//! What a leader and a replica that is caught up by segments say to each other. Bytes are little-endian.
+//! Encoding of the messages between a leader and a replica that catches up from segments. Integers are little-endian.
 //!
 //! ```text
-//! offer         version u8 | 1 u8 | shard u16 | vote (see `peer`) | the leader's manifest, as its file is
+//! offer         version u8 | 1 u8 | shard u16 | vote (see `peer`) | the leader's manifest, as stored on disk
 //! piece         version u8 | 2 u8 | shard u16 | identity of the segment 32 B | at u64 | bytes of its file
-//! answer        version u8 | 0 u8                                             time
-//!               version u8 | 1 u8 | identity of the segment 32 B | at u64     a piece, from there on
-//!               version u8 | 2 u8 | vote                                      nothing any more
+//! answer        version u8 | 0 u8                                             needs more time
+//!               version u8 | 1 u8 | identity of the segment 32 B | at u64     needs the piece at this offset
+//!               version u8 | 2 u8 | vote                                      needs nothing more
 //! ```
 //!
-//! What always holds: decoding never panics whatever the bytes, and copies none of a piece.
+//! Invariants: decoding never panics on any input, and never copies a piece's bytes.
 
 use bytes::{Bytes, BytesMut};
 use logstore::id::ShardId;
@@ -91,7 +91,7 @@ pub(crate) fn decode_wants(bytes: &[u8]) -> Result<Wants, Malformed> {
     fields.finish().map(|()| wants)
 }
 
-/// The kind of what follows.
+/// Checks the version and returns the message kind.
 fn head(fields: &mut Fields<'_>) -> Result<u8, Malformed> {
     match fields.array("a version and a kind")? {
         [VERSION, kind] => Ok(kind),

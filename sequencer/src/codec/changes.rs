@@ -1,5 +1,5 @@
-//! The fields of edits and reactions, the bodies of their records, and the rows that say what has become of messages. Drawn in
-//! `docs/format.md`.
+//! Encoding of edit and reaction commands, their record bodies, and the rows that hold each message's current state.
+//! See `docs/format.md` for the layouts.
 
 use bytes::{Bytes, BytesMut};
 use logstore::RecordKind;
@@ -15,7 +15,7 @@ pub(super) const EDIT: u8 = 61;
 pub(super) const REACT: u8 = 62;
 pub(super) const COUNT: u8 = 63;
 
-/// What a message of which something has become takes at least, and somebody who reacted.
+/// Minimum encoded lengths of a changed message and of a reacting user.
 pub(super) const CHANGED_LEN_MIN: usize = 25;
 pub(super) const REACTOR_LEN_MIN: usize = 13;
 
@@ -46,7 +46,8 @@ pub(super) fn read_edit(f: &mut Fields<'_>) -> Result<Edit, Malformed> {
     Ok(Edit { conversation, actor, request, checked_upto, until, seq, kind, content })
 }
 
-/// The edit whose command is at `offset` of an entry's payload, and the body of its record; `None` if another command is.
+/// Decodes the edit at `offset` in an entry's payload, and returns it with its record body. `None` if the command there
+/// is not an edit.
 pub(crate) fn edit_at(payload: &Bytes, offset: u32) -> Result<Option<(Edit, Bytes)>, Malformed> {
     let (head, end) = CommandHead::read(payload, offset as usize)?;
     if head.kind != EDIT {
@@ -126,14 +127,14 @@ fn read_edited<'a>(f: &mut Fields<'a>) -> Result<EditBody<'a>, Malformed> {
     Ok(EditBody { seq: SeqId(f.u64()?), kind: RecordKind(kind), content: f.rest() })
 }
 
-/// The body of a record that tells of reactions.
+/// Encodes the body of a reaction record.
 ///
 /// ```text
 /// 0        1        2              4                12
 /// +--------+--------+--------------+----------------+-------------------------------+------------------------------
 /// | version| flags  | reserved 0   | seq            | with flag 1: text             | list of: text, count u32
 /// +--------+--------+--------------+----------------+-------------------------------+------------------------------
-///   flags: 1 it says what its sender has done, 2 he has taken it back
+///   flags: 1 the record includes its sender's reaction, 2 that reaction was removed
 /// ```
 pub(crate) fn put_reacted_body(body: &ReactedBody) -> Bytes {
     let mut out = BytesMut::new();

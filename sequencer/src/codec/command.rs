@@ -1,4 +1,5 @@
-//! Which byte stands for which command, and who writes and reads its fields: all but those of `Send`. Drawn in `docs/format.md`.
+//! Command kind bytes, and dispatch to the encoder and decoder of every command except `Send`. See `docs/format.md` for
+//! the layouts.
 
 use logstore::id::{ConversationId, SegmentOrdinal, SeqId, UserId};
 
@@ -25,9 +26,9 @@ const PROBE: u8 = 13;
 const MERGE: u8 = 14;
 const BEGIN_HISTORY: u8 = 15;
 const TELL: u8 = 16;
-/// An `OpenSession` that says which password was given.
+/// An `OpenSession` that identifies the password that was checked.
 const SIGN_IN: u8 = 17;
-/// A `ClaimName` that says how the name looks.
+/// A `ClaimName` with the name's confusable skeletons.
 const CLAIM_LOOK: u8 = 18;
 const LEVEL: u8 = 19;
 const TRIM: u8 = 20;
@@ -35,20 +36,20 @@ const RECALL: u8 = 21;
 const ERASE: u8 = 22;
 const ERASED: u8 = 23;
 const RETAIN: u8 = 24;
-/// A `Merge` that drops.
+/// A `Merge` that also drops removed records.
 const DROP: u8 = 25;
 const REDACT: u8 = 26;
 const GROUP_EDIT: u8 = 50;
-/// A `GroupChange` that says how many members there may be.
+/// A `GroupChange` with a member limit.
 const GROUP_CHANGE_WITHIN: u8 = 51;
 /// A `GroupEdit` that names admins.
 const GROUP_EDIT_TOLD: u8 = 52;
 const PERSONAL: u8 = 60;
-/// A `GroupChange` by which somebody joins who has a link.
+/// A `GroupChange` in which a user joins through an invite link.
 const GROUP_JOIN_BY_LINK: u8 = 80;
 const CONFIRM: u8 = 81;
 
-/// The byte that says which command it is.
+/// Returns the command's kind byte.
 pub(super) fn kind_of(command: &Command) -> u8 {
     match command {
         Command::Send(_) => SEND,
@@ -95,7 +96,7 @@ pub(super) fn kind_of(command: &Command) -> u8 {
     }
 }
 
-/// Writes a command's fields; a `Send` has its own way.
+/// Writes a command's fields. `Send` is encoded separately.
 pub(super) fn put_fields(out: &mut impl Sink, command: &Command) {
     match command {
         Command::Send(_) => unreachable!("sends are written in one piece"),
@@ -158,7 +159,7 @@ pub(super) fn put_fields(out: &mut impl Sink, command: &Command) {
     }
 }
 
-/// Reads the fields of the command whose head is given; `payload` ends where the command does.
+/// Reads the fields of the command with this header. `payload` must end where the command ends.
 pub(super) fn read_fields(payload: &[u8], head: &CommandHead) -> Result<Command, Malformed> {
     let mut fields = Fields::new(payload, head.offset + COMMAND_HEAD_LEN);
     let command = read_kind(head, &mut fields)?;

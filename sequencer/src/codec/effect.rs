@@ -1,4 +1,4 @@
-//! The fields of effects, and of the commands that bring them from shard to shard. Drawn in `docs/format.md`.
+//! Encoding of effects and of the commands that carry them between shards. See `docs/format.md` for the layouts.
 
 use logstore::id::{ClientMsgId, ConversationId, ShardId, UserId};
 
@@ -12,7 +12,7 @@ const CONFIRM_NAME: u8 = 2;
 const OPEN_PEER: u8 = 3;
 const GRANT_DIRECT: u8 = 4;
 const PEER_ANSWERED: u8 = 5;
-/// A `CreateAccount` that says what was claimed.
+/// A `CreateAccount` that includes the claimed confusable skeleton.
 const CREATE_CLAIMED: u8 = 6;
 const HOLD_NAME: u8 = 7;
 const BEFRIENDED: u8 = 10;
@@ -25,7 +25,7 @@ const TOKEN_TAKEN: u8 = 34;
 const BOT_OWNED: u8 = 40;
 const BOT_GONE: u8 = 41;
 
-/// An effect takes at least its kind, an id and a length.
+/// Minimum encoded length of an effect: its kind, an id and a length.
 pub(super) const EFFECT_LEN_MIN: usize = 13;
 
 pub(super) fn put_effects(out: &mut impl Sink, from: ShardId, incarnation: u64, first: u64, effects: &[Effect]) {

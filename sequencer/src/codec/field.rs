@@ -1,13 +1,13 @@
-//! The little-endian fields that commands are made of.
+//! Readers and writers for the little-endian fields that make up commands.
 //!
-//! What always holds: a reader never panics, and never takes memory for more items than the bytes left could hold.
+//! Invariants: a reader never panics, and never allocates for more items than the remaining bytes could hold.
 
 use bytes::BytesMut;
 use logstore::id::UserId;
 
 use super::Malformed;
 
-/// Where fields are written to.
+/// A destination for encoded fields.
 pub(super) trait Sink {
     /// Appends bytes.
     fn put(&mut self, bytes: &[u8]);
@@ -30,7 +30,7 @@ pub(super) trait Sink {
     fn bool(&mut self, value: bool) {
         self.u8(u8::from(value));
     }
-    /// A count: a list longer than that cannot be in an entry of 64 KiB.
+    /// Writes a length as a `u32`. A longer list could not fit in a 64 KiB entry.
     fn count(&mut self, len: usize) {
         self.u32(u32::try_from(len).expect("lists of commands are bounded far below 2^32"));
     }
@@ -58,7 +58,7 @@ impl Sink for BytesMut {
     }
 }
 
-/// Counts instead of writing.
+/// A sink that only counts bytes.
 #[derive(Default)]
 pub(super) struct Length(pub usize);
 
@@ -68,7 +68,7 @@ impl Sink for Length {
     }
 }
 
-/// Reads fields one after another, `bytes[at..]` being what is left.
+/// Reads fields in sequence. `bytes[at..]` is the unread part.
 pub(crate) struct Fields<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -80,7 +80,7 @@ impl<'a> Fields<'a> {
         Fields { bytes, at }
     }
 
-    /// Reads what begins with version 1 and a reserved 0, from behind them on.
+    /// Checks for a prefix of version 1 and a reserved 0, and returns a reader positioned after it.
     pub fn of_version_1(bytes: &'a [u8]) -> Result<Fields<'a>, Malformed> {
         let mut fields = Fields::new(bytes, 0);
         match fields.array("a version")? {
@@ -89,7 +89,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// How far it has read.
+    /// The current offset.
     pub fn at(&self) -> usize {
         self.at
     }
@@ -109,7 +109,7 @@ impl<'a> Fields<'a> {
         Ok(taken.try_into().expect("take returns the length asked for"))
     }
 
-    /// All that is left.
+    /// Consumes all remaining bytes.
     pub fn rest(&mut self) -> &'a [u8] {
         let rest = &self.bytes[self.at..];
         self.at = self.bytes.len();
@@ -138,14 +138,14 @@ impl<'a> Fields<'a> {
             _ => self.fail("0 or 1"),
         }
     }
-    /// A number that something is counted up from.
+    /// Reads a counter. Rejects `u64::MAX`, which could not be incremented.
     pub fn counter(&mut self) -> Result<u64, Malformed> {
         match self.u64()? {
             u64::MAX => self.fail("a number that another one can follow"),
             number => Ok(number),
         }
     }
-    /// A value that is there if the byte before it says so.
+    /// Reads a presence byte, then the value if it is present.
     pub fn option<T>(&mut self, value: impl FnOnce(&mut Self) -> Result<T, Malformed>) -> Result<Option<T>, Malformed> {
         if self.bool()? { value(self).map(Some) } else { Ok(None) }
     }
@@ -158,8 +158,8 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A counted list of items, each of at least `item_len_min` bytes: a count that the bytes left cannot hold is
-    /// refused before memory is taken for it.
+    /// Reads a length-prefixed list whose items are each at least `item_len_min` bytes. A count that the remaining
+    /// bytes cannot hold is rejected before allocating.
     pub fn list<T>(
         &mut self,
         item_len_min: usize,
@@ -176,7 +176,7 @@ impl<'a> Fields<'a> {
         Ok(items)
     }
 
-    /// Fails here.
+    /// Returns an error at the current offset. `what` describes the expected input.
     pub fn fail<T>(&self, what: &'static str) -> Result<T, Malformed> {
         Err(Malformed { offset: self.at, what })
     }

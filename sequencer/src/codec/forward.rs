@@ -1,22 +1,22 @@
-//! What the replicas of a shard hand to whoever leads it, and what that one answers.
+//! Encoding of the requests that replicas forward to a shard's leader, and of its responses.
 //!
 //! ```text
-//! handed over:  0        1        2                4
+//! request:      0        1        2                4
 //!               +--------+--------+----------------+------------------------------------------------
 //!               | version| kind   | reserved 0     | 1: slots u32, 20 bytes each; an entry's payload
 //!               |        |        |                | 2: connection u64 | 3: nothing
 //!               +--------+--------+----------------+------------------------------------------------
 //! slot:         connection u64 | epoch u32 | n u64
 //!
-//! answer:       0        1                 4              12             20
+//! response:     0        1                 4              12             20
 //!               +--------+-----------------+--------------+--------------+---------------------------
 //!               | version| reserved 0      | leader u64   | applied u64  | results u32, a byte and
 //!               |        |                 | 0: unknown   |              | fields each
 //!               +--------+-----------------+--------------+--------------+---------------------------
 //! ```
 //!
-//! What always holds: decoding never panics whatever the bytes, takes no memory before it has checked a length, and accepts only what
-//! encoding could have written. The payload's time is 0: whoever leads stamps what becomes an entry.
+//! Invariants: decoding never panics on any input, checks each length before allocating, and accepts only what the
+//! encoder could have written. The payload's time is 0, because the leader timestamps the entry.
 
 use bytes::{Bytes, BytesMut};
 use logstore::id::{ConnectionId, LogIndex, NodeId, SeqId, ServerMsgId, TimeMs, UserId};
@@ -32,33 +32,34 @@ const PROPOSAL: u8 = 1;
 const CLOSED: u8 = 2;
 const READ: u8 = 3;
 const SLOT_LEN: usize = 20;
-/// In place of an outcome's byte: refused before the append.
+/// Replaces the outcome byte of a command that was refused before the append.
 const REFUSED: u8 = 255;
 
-/// What is handed to whoever leads.
+/// A request forwarded to the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Forwarded {
-    /// Commands, each with its place in its sender's pipeline or none with any.
+    /// Commands to propose. Either all of them have a position in their sender's pipeline, or none has.
     Proposal { commands: Vec<Command>, pipeline: Vec<PipelineSlot> },
-    /// A connection is closed: nothing of its pipelines need be known.
+    /// A connection has closed, so its pipeline state can be dropped.
     Closed(ConnectionId),
-    /// Asks up to where everything is committed that anybody was told of by now: who has applied that may be read.
+    /// Requests a read index, which covers everything acknowledged so far. A replica that has applied up to it can
+    /// serve a linearizable read.
     Read,
 }
 
-/// What comes back.
+/// The response to a forwarded request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ForwardedAnswer {
-    /// Who leads, as far as the one who answers knows.
+    /// The leader, as far as the responder knows.
     pub(crate) leader: Option<NodeId>,
-    /// What the one who answers has applied: nothing above it is in the results.
+    /// The responder's applied index. The results reflect no later entry.
     pub(crate) applied: LogIndex,
     /// One per command.
     pub(crate) results: ProposalResult,
 }
 
 impl Forwarded {
-    /// Its bytes.
+    /// Encodes the message.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         match self {
@@ -84,7 +85,7 @@ impl Forwarded {
         out.freeze()
     }
 
-    /// Of its bytes; bodies of sends are slices of them.
+    /// Decodes a request. Message bodies are slices of `bytes`.
     pub(crate) fn decode(bytes: &Bytes) -> Result<Forwarded, Malformed> {
         let mut fields = Fields::new(bytes, 0);
         match fields.array("a version and a kind")? {
@@ -112,7 +113,7 @@ impl Forwarded {
 }
 
 impl ForwardedAnswer {
-    /// Its bytes.
+    /// Encodes the message.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         out.put(&[VERSION, 0, 0, 0]);
@@ -125,7 +126,7 @@ impl ForwardedAnswer {
         out.freeze()
     }
 
-    /// Of its bytes.
+    /// Decodes a response.
     pub(crate) fn decode(bytes: &[u8]) -> Result<ForwardedAnswer, Malformed> {
         let mut fields = Fields::new(bytes, 0);
         let [VERSION, 0, 0, 0] = fields.array("a version")? else {
@@ -210,7 +211,7 @@ fn of_code<T: Copy>(fields: &mut Fields<'_>, all: &[T], what: &'static str) -> R
     }
 }
 
-/// By their codes.
+/// Proposal errors, indexed by wire code.
 const CAPACITIES: [Capacity; 6] = [
     Capacity::QueueFull,
     Capacity::NoSpace,
@@ -231,7 +232,7 @@ fn capacity_code(capacity: Capacity) -> u8 {
     }
 }
 
-/// All of them; codes between theirs are free.
+/// Every refusal. Gaps between their codes are unassigned.
 const REFUSALS: &[Refusal] = &[
     Refusal::WrongShard,
     Refusal::NoSuchConversation,

@@ -1,4 +1,4 @@
-//! What changes of a group beside its members, and what a group says of itself. Drawn in `docs/format.md`.
+//! Encoding of group settings and of group changes other than membership. See `docs/format.md` for the layouts.
 
 use bytes::{Bytes, BytesMut};
 use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
@@ -17,7 +17,7 @@ const INVITED: u8 = 6;
 const ASKED: u8 = 7;
 const DECLINED: u8 = 8;
 const DISSOLVED: u8 = 9;
-/// A `SET` that says what that one has no place for.
+/// A `SET` with additional fields that the original encoding lacks.
 const SET_MORE: u8 = 10;
 const PINNED: u8 = 11;
 const NICKNAMED: u8 = 12;
@@ -25,16 +25,16 @@ const LINKED: u8 = 13;
 const UNLINKED: u8 = 14;
 const LIFETIME: u8 = 20;
 
-/// Parts of a conversation's row for what a group says that the first of them has no place for.
+/// Tags of the optional parts of a conversation row that hold group settings missing from the first settings part.
 pub(super) const SLOW: u8 = 6;
 pub(super) const PINS: u8 = 7;
 pub(super) const LINKS: u8 = 8;
 pub(super) const ANNOUNCED_BY: u8 = 9;
 
-/// What the body of a record begins with: version 1, and reserved bytes.
+/// Prefix of a record body: version 1 and reserved bytes.
 const BODY_HEAD: [u8; 4] = [1, 0, 0, 0];
 
-/// The body of a record that says what changed of a group.
+/// Encodes the body of a group edit record.
 pub(crate) fn put_group_body(what: &GroupEdited) -> Bytes {
     let mut out = BytesMut::new();
     out.put(&BODY_HEAD);
@@ -64,7 +64,7 @@ pub(super) fn put_group_edit(out: &mut impl Sink, edit: &GroupEdit) {
     put_edited(out, &edit.what);
 }
 
-/// `names_admins`: the command's kind says that it has some.
+/// `names_admins`: the command kind indicates that a list of admins is present.
 pub(super) fn read_group_edit(f: &mut Fields<'_>, names_admins: bool) -> Result<GroupEdit, Malformed> {
     let (group, actor, request) = (ConversationId(f.u128()?), UserId(f.u64()?), ClientMsgId(f.u128()?));
     let checked_upto = f.u64()?;
@@ -187,7 +187,7 @@ fn read_set(f: &mut Fields<'_>) -> Result<GroupSet, Malformed> {
     })
 }
 
-/// Whether a change says what the first kind of it has no place for.
+/// Whether the change needs the extended encoding, `SET_MORE`.
 fn says_more(set: &GroupSet) -> bool {
     set.slow_seconds.is_some() || set.members_pin.is_some()
 }
@@ -240,7 +240,7 @@ pub(super) fn put_settings(out: &mut BytesMut, settings: &GroupSettings) {
     });
 }
 
-/// Whether it is sound is asked when all its parts are there.
+/// Reads the first settings part. The settings are validated later, once all parts have been read.
 pub(super) fn read_settings(f: &mut Fields<'_>) -> Result<GroupSettings, Malformed> {
     Ok(GroupSettings {
         avatar: f.text()?,
@@ -259,7 +259,7 @@ pub(super) fn read_settings(f: &mut Fields<'_>) -> Result<GroupSettings, Malform
     })
 }
 
-/// The parts behind [`put_settings`], each with its number.
+/// Writes the optional parts that follow [`put_settings`], each with its tag.
 pub(super) fn put_more_settings(out: &mut BytesMut, settings: &GroupSettings) {
     if settings.slow_seconds > 0 {
         out.u8(SLOW);
@@ -292,7 +292,7 @@ fn read_link(f: &mut Fields<'_>) -> Result<JoinLink, Malformed> {
     Ok(JoinLink { id: LinkId(f.u128()?), by: UserId(f.u64()?), until: TimeMs(f.u64()?), uses: f.u32()? })
 }
 
-/// Reads one of them.
+/// Reads one optional settings part.
 pub(super) fn read_more_settings(part: u8, f: &mut Fields<'_>, settings: &mut GroupSettings) -> Result<(), Malformed> {
     let says_something = match part {
         SLOW => {
@@ -321,7 +321,7 @@ fn read_pin(f: &mut Fields<'_>) -> Result<Pin, Malformed> {
     Ok(Pin { seq: SeqId(f.u64()?), by: UserId(f.u64()?), since: TimeMs(f.u64()?) })
 }
 
-/// What a group keeps of a member.
+/// Writes a member's group-specific data.
 pub(super) fn put_in_group(out: &mut impl Sink, kept: &InGroup) {
     out.u64(kept.wrote_at.0);
     out.text(&kept.nickname);

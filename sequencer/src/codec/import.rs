@@ -1,4 +1,4 @@
-//! The fields of the steps of an import. Drawn in `docs/format.md`.
+//! Encoding of import steps. See `docs/format.md` for the layouts.
 
 use bytes::Bytes;
 use logstore::RecordKind;
@@ -23,10 +23,10 @@ pub(super) const CHANGES: u8 = 64;
 
 /// Bytes of an imported record before its body, its command head included.
 pub(crate) const IMPORTED_HEAD_LEN: usize = COMMAND_HEAD_LEN + 98;
-/// A member takes at least an id and the length of a row.
+/// Minimum encoded length of a member: an id and a row length.
 const MEMBER_LEN_MIN: usize = 12;
 
-/// The byte that says which step it is.
+/// Returns the step's kind byte.
 pub(super) fn kind_of(step: &Import) -> u8 {
     match step {
         Import::Ids { .. } => IDS,
@@ -144,7 +144,7 @@ fn read_place(f: &mut Fields<'_>) -> Result<(ConversationId, ImportId), Malforme
     Ok((ConversationId(f.u128()?), ImportId(f.u128()?)))
 }
 
-/// A row as it is sealed, with its length.
+/// Writes a length-prefixed row, in the encoding used in segments.
 fn put_row<S: Sink>(out: &mut S, row: &impl StateRow) {
     let bytes = row.encode();
     out.count(bytes.len());
@@ -198,7 +198,7 @@ fn read_record(f: &mut Fields<'_>) -> Result<ImportedRecord, Malformed> {
     Ok(ImportedRecord { body, ..record })
 }
 
-/// The imported record whose command is at `offset` of an entry's payload; `None` if another command is.
+/// Decodes the imported record at `offset` in an entry's payload. `None` if the command there is of another kind.
 pub(crate) fn imported_at(payload: &Bytes, offset: u32) -> Result<Option<ImportedRecord>, Malformed> {
     let (head, end) = CommandHead::read(payload, offset as usize)?;
     if head.kind != RECORD {

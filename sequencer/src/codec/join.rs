@@ -16,7 +16,7 @@ use crate::Level;
 use crate::rpc::{Applicant, ClusterNode, Register};
 
 const VERSION: u8 = 1;
-/// Without an address.
+/// Encoded length of a node with an empty address.
 const NODE_LEN_MIN: usize = 8 + 16 + 4;
 
 impl Applicant {

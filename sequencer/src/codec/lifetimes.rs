@@ -1,4 +1,5 @@
-//! How long the messages of a conversation last: in its row, and in the note that merges read. Drawn in `docs/format.md`.
+//! Encoding of a conversation's message lifetimes, used in its row and in the removal note that compaction reads. See
+//! `docs/format.md` for the layout.
 
 use logstore::Lifetime;
 use logstore::id::SeqId;

@@ -1,4 +1,4 @@
-//! The fields of the steps of media, and its rows. Drawn in `docs/format.md`.
+//! Encoding of media commands and rows. See `docs/format.md` for the layouts.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ const SETTLE: u8 = 92;
 const RELEASE: u8 = 93;
 pub(super) const BYTES: u8 = 94;
 
-/// What a row says of its bytes.
+/// States of a media row's file: deleted, present, or being deleted.
 const GONE: u8 = 0;
 const THERE: u8 = 1;
 const LEAVING: u8 = 2;
@@ -25,7 +25,7 @@ const LEAVING: u8 = 2;
 const PLACE_LEN: usize = 24;
 const NAME_LEN: usize = 40;
 
-/// The byte that says which step it is.
+/// Returns the step's kind byte.
 pub(super) fn kind_of(step: &MediaStep) -> u8 {
     match step {
         MediaStep::Create { .. } => CREATE,

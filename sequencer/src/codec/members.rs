@@ -1,5 +1,5 @@
-//! The fields of what changes who is in a group and how far members have come, and the body of the record that says who came and
-//! went. Drawn in `docs/format.md`.
+//! Encoding of the commands that change group membership and move members' cursors, and of the body of a membership
+//! record. See `docs/format.md` for the layouts.
 
 use bytes::{Bytes, BytesMut};
 use logstore::id::{ClientMsgId, ConversationId, Ordinal, SeqId, UserId};
@@ -50,7 +50,7 @@ pub(super) fn put_group_change(out: &mut impl Sink, change: &GroupChange) {
     }
 }
 
-/// `is_within`: the command's kind says that it tells how many members there may be.
+/// `is_within`: the command kind indicates that a member limit is present.
 pub(super) fn read_group_change(f: &mut Fields<'_>, is_within: bool) -> Result<GroupChange, Malformed> {
     let mut change = read_plain_change(f)?;
     if is_within {
@@ -62,7 +62,7 @@ pub(super) fn read_group_change(f: &mut Fields<'_>, is_within: bool) -> Result<G
     Ok(change)
 }
 
-/// A change by which somebody joins who has a link; it always tells how many members there may be.
+/// Reads a change in which a user joins through an invite link. It always includes the member limit.
 pub(super) fn read_join_by_link(f: &mut Fields<'_>) -> Result<GroupChange, Malformed> {
     let change = read_plain_change(f)?;
     Ok(GroupChange { members_max: f.u32()?, link: Some(LinkId(f.u128()?)), ..change })

@@ -1,9 +1,10 @@
-//! What a replica asks the others when it starts: what did I acknowledge to you? Bytes are little-endian.
+//! Encoding of the startup query in which a replica asks its peers what it has acknowledged to them. Integers are
+//! little-endian.
 //!
 //! ```text
-//! question      version u8 | 0 u8 | shard u16 | node u64       who asks
+//! question      version u8 | 0 u8 | shard u16 | node u64       the asking node
 //! answer        version u8 | 0 u8 | term u64 | index u64 | term u64 | term u64 | index u64       all 0: nothing
-//!                                   what it acknowledged | of who answers: its term, its last entry
+//!                                   what it acknowledged | the responder's term and last entry
 //! ```
 
 use bytes::{Bytes, BytesMut};

@@ -1,4 +1,4 @@
-//! The bytes of an entry: a time and a batch of commands.
+//! Encoding of a log entry's payload: a timestamp and a batch of commands.
 //!
 //! ```text
 //! 0        1        2                4                         12               16
@@ -12,9 +12,8 @@
 //!           +--------+--------+----------------+----------------+---------------------------
 //! ```
 //!
-//! What always holds: decoding never panics whatever the bytes, takes no memory before it has checked a
-//! length, and accepts only what encoding could have written. A `Send` is read in place: apply looks at
-//! 72 bytes of it and never at its body.
+//! Invariants: decoding never panics on any input, checks each length before allocating, and accepts only what the
+//! encoder could have written. A `Send` is read in place: apply reads its first 72 bytes and never its body.
 
 mod account;
 mod bot;
@@ -70,7 +69,7 @@ const COMMAND_HEAD_LEN: usize = 8;
 /// Bytes of a send before its body, its command head included.
 pub(crate) const SEND_HEAD_LEN: usize = COMMAND_HEAD_LEN + 64;
 
-/// Bytes that are not what they should be: what was expected, and where.
+/// A decoding error: what was expected, and at which offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed {
     /// Byte offset into the payload.
@@ -80,13 +79,13 @@ pub struct Malformed {
 }
 
 impl Malformed {
-    /// The error, with the entry's place added.
+    /// Converts this into an error that names the entry's shard and index.
     pub fn at(self, shard: ShardId, index: LogIndex) -> Error {
         Error::Malformed { shard, index, offset: self.offset, what: self.what }
     }
 }
 
-/// Builds the payload of one entry after another, in a buffer that is used again.
+/// Builds entry payloads one after another, reusing one buffer.
 #[derive(Debug, Default)]
 pub struct BatchBuilder {
     bytes: BytesMut,
@@ -94,15 +93,15 @@ pub struct BatchBuilder {
 }
 
 impl BatchBuilder {
-    /// A buffer that one large command has grown beyond this is given back: entries of the usual size are smaller.
+    /// The buffer is freed if a large command has grown it beyond this size. Typical entries are smaller.
     const BUFFER_BYTES_MAX: usize = 256 * 1024;
 
-    /// A builder with nothing in it.
+    /// Creates an empty builder.
     pub fn new() -> BatchBuilder {
         BatchBuilder::default()
     }
 
-    /// Adds a command; a send's body is copied here, once. Returns the bytes of the entry so far.
+    /// Adds a command and returns the entry's length so far. A send's body is copied once, here.
     pub fn add(&mut self, command: &Command) -> usize {
         self.begin();
         put_command(&mut self.bytes, command);
@@ -125,9 +124,9 @@ impl BatchBuilder {
         self.count == 0
     }
 
-    /// Stamps the entry and hands out its payload; the builder begins anew, in the same buffer.
+    /// Timestamps the entry, returns its payload and resets the builder.
     ///
-    /// The payload is a copy of exactly its size: it stays in caches, where a slice of the buffer would hold all of it.
+    /// The payload is an exact-size copy. It is kept in caches, where a slice would keep the whole buffer alive.
     pub fn finish(&mut self, time: TimeMs) -> Bytes {
         self.begin();
         self.bytes[0] = VERSION;
@@ -142,7 +141,7 @@ impl BatchBuilder {
         payload
     }
 
-    /// Leaves room for the head before the first command.
+    /// Reserves room for the header before the first command.
     fn begin(&mut self) {
         if self.bytes.is_empty() {
             self.bytes.extend_from_slice(&[0; BATCH_HEAD_LEN]);
@@ -163,7 +162,7 @@ pub fn encoded_len(command: &Command) -> usize {
 }
 
 impl Batch {
-    /// Encodes at once what a [`BatchBuilder`] gathers.
+    /// Encodes the whole batch in one call, using a [`BatchBuilder`].
     pub fn encode(&self) -> Bytes {
         let mut builder = BatchBuilder::new();
         for command in &self.commands {
@@ -184,7 +183,7 @@ impl Batch {
     }
 }
 
-/// Decodes the send command at `offset` of an entry's payload: how history finds a body again.
+/// Decodes the send command at `offset` in an entry's payload. History reads use this to find a message body.
 pub fn send_at(payload: &Bytes, offset: u32) -> Result<Send, Malformed> {
     let (head, _) = CommandHead::read(payload, offset as usize)?;
     match head.kind {
@@ -193,7 +192,8 @@ pub fn send_at(payload: &Bytes, offset: u32) -> Result<Send, Malformed> {
     }
 }
 
-/// Checks a whole payload before any of it is acted upon. Sends are only measured; other commands are decoded.
+/// Validates a whole payload before any of it is applied. Sends are only checked for length; other commands are
+/// decoded.
 pub(crate) fn check(payload: &[u8]) -> Result<Checked<'_>, Malformed> {
     let mut fields = Fields::new(payload, 0);
     let [version, flags, r0, r1] = fields.array("a batch")?;
@@ -207,7 +207,7 @@ pub(crate) fn check(payload: &[u8]) -> Result<Checked<'_>, Malformed> {
     let mut send_count = 0;
     for _ in 0..count {
         let (head, end) = CommandHead::read(payload, at)?;
-        // A send is read in place, and what it begins with ends on another line.
+        // Prefetch: a send is read in place, and its header ends on another cache line.
         payload.get(at + SEND_HEAD_LEN - 1).into_iter().for_each(crate::store::ask_for);
         match head.kind {
             command::SEND if head.len >= SEND_HEAD_LEN - COMMAND_HEAD_LEN => send_count += 1,
@@ -220,11 +220,11 @@ pub(crate) fn check(payload: &[u8]) -> Result<Checked<'_>, Malformed> {
     Ok(Checked { time, count, send_count, payload, at: BATCH_HEAD_LEN, others: others.into_iter() })
 }
 
-/// A payload that has been checked: gives its commands in order, each with its offset.
+/// A validated payload. Yields its commands in order, each with its offset.
 pub(crate) struct Checked<'a> {
     /// The proposer's clock.
     pub time: TimeMs,
-    /// Commands not given yet.
+    /// Number of commands not yet yielded.
     pub count: u32,
     /// How many of all commands are sends.
     pub send_count: usize,
@@ -234,7 +234,7 @@ pub(crate) struct Checked<'a> {
 }
 
 impl<'a> Checked<'a> {
-    /// The sends not given yet.
+    /// The sends not yet yielded.
     pub fn sends(&self) -> impl Iterator<Item = SendView<'a>> + use<'a> {
         let (payload, mut at) = (self.payload, self.at);
         let commands = (0..self.count).map_while(move |_| {
@@ -280,7 +280,7 @@ pub(crate) struct CommandHead {
 }
 
 impl CommandHead {
-    /// The head at `offset`, and where its command ends, which is inside `payload`.
+    /// Reads the header at `offset`. Also returns the command's end offset, which is within `payload`.
     fn read(payload: &[u8], offset: usize) -> Result<(CommandHead, usize), Malformed> {
         let mut fields = Fields::new(payload, offset);
         let [kind, sub, r0, r1, l0, l1, l2, l3] = fields.array("a command")?;
@@ -357,7 +357,8 @@ impl<'a> SendView<'a> {
         self.body_len
     }
 
-    /// Where the body is. Payloads are far below 4 GiB (a command's length has 32 bits, an entry is bounded above).
+    /// The body's location. The casts are safe because payloads are far below 4 GiB: a command's length is 32 bits, and
+    /// entry size is limited.
     pub fn body(&self) -> BodyPlace {
         BodyPlace::InEntry { offset: self.body_offset as u32, len: self.body_len as u32 }
     }

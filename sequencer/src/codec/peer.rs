@@ -1,4 +1,4 @@
-//! What replicas of a shard say to each other. Bytes are little-endian.
+//! Encoding of the Raft messages between a shard's replicas. Integers are little-endian. A "beat" is a heartbeat.
 //!
 //! ```text
 //! a log id      term u64 | index u64 (from 1; all 0: none)
@@ -18,8 +18,11 @@
 //! time          version u8 | 0 u8 | what the clock shows u64, ms since 1970
 //! ```
 //!
-//! What always holds: decoding never panics whatever the bytes, and takes no memory before it has checked a length; entries are those
-//! that were sent, for each carries its CRC; what no leader can have sent is no append, because Raft would take it for a defect of its own.
+//! Invariants:
+//!
+//! - Decoding never panics on any input, and checks each length before allocating.
+//! - Each entry carries its CRC, so decoded entries are the ones that were sent.
+//! - An append that no leader could have sent is rejected, because Raft would treat it as an internal bug.
 
 use bytes::{Bytes, BytesMut};
 use logstore::Entry;
@@ -45,7 +48,7 @@ const TRANSFER: u8 = 3;
 pub(crate) type Append = AppendEntriesRequest<TypeConfig>;
 pub(crate) type Appended = StreamAppendResult<TypeConfig>;
 
-/// What one replica asks another.
+/// An election or leadership transfer request from one replica to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Ask {
     Vote(VoteRequest<TypeConfig>),
@@ -53,20 +56,20 @@ pub(crate) enum Ask {
     Transfer(TransferLeaderRequest<TypeConfig>),
 }
 
-/// A leader's beat, numbered: an answer belongs to one beat.
+/// A leader's heartbeat. Its number matches it to its response.
 #[derive(Clone, Debug)]
 pub(crate) struct Beat {
     pub(crate) number: u64,
     pub(crate) shard: ShardId,
-    /// Without entries.
+    /// An append request with no entries.
     pub(crate) append: Append,
 }
 
-/// What became of one.
+/// The response to one heartbeat.
 #[derive(Clone, Debug)]
 pub(crate) struct BeatAnswer {
     pub(crate) number: u64,
-    /// None: no such replica takes beats there.
+    /// `None` if the peer has no replica of this shard that accepts heartbeats.
     pub(crate) appended: Option<Appended>,
 }
 
@@ -99,7 +102,8 @@ pub(crate) fn decode_append(mut bytes: Bytes) -> Result<(ShardId, Append), Malfo
     Ok((shard, append))
 }
 
-/// Whether an entry can come after another one in the log of who leads in a term: at the next place, and of no earlier term.
+/// Whether `entry` can follow `last` in the log of the leader of term `leads`: it has the next index, and its term is
+/// between `last`'s and the leader's.
 fn follows(entry: LogId, last: LogId, leads: Term) -> bool {
     entry.index.0.checked_sub(1) == Some(last.index.0) && (last.term..=leads).contains(&entry.term)
 }
@@ -266,14 +270,15 @@ pub(crate) fn decode_time(bytes: &[u8]) -> Result<TimeMs, Malformed> {
     fields.finish().map(|()| shown)
 }
 
-/// All of an append but its entries.
+/// Writes an append request without its entries.
 fn put_position(out: &mut BytesMut, append: &Append) {
     put_vote(out, &append.vote);
     put_log_id(out, append.prev_log_id.as_ref());
     put_log_id(out, append.leader_commit.as_ref());
 }
 
-/// Of somebody who leads: a candidate appends nothing, and no log is ahead of its leader's term.
+/// Reads an append request without its entries, and checks that it comes from a leader: a candidate never appends, and
+/// no log is ahead of its leader's term.
 fn read_position(fields: &mut Fields<'_>) -> Result<Append, Malformed> {
     let vote = read_vote(fields)?;
     let prev_log_id = read_log_id(fields)?;
@@ -312,7 +317,7 @@ fn read_appended(fields: &mut Fields<'_>) -> Result<Appended, Malformed> {
     }
 }
 
-/// All 0 for none.
+/// Converts a Raft log id. `None` becomes all zeros.
 fn our_log_id(id: Option<&RaftLogId>) -> LogId {
     id.map(log_id_of).unwrap_or_default()
 }

@@ -1,6 +1,7 @@
-//! The fields of what people do, what a user's row says of the person, and the body of a signal. Drawn in `docs/format.md`.
+//! Encoding of account and contact commands, of the `Person` in a user's row, and of signal bodies. See
+//! `docs/format.md` for the layouts.
 //!
-//! What always holds: what is read would be written as it was; contacts ascend.
+//! Invariants: re-encoding a decoded value yields the same bytes, and contacts are in ascending order.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,7 @@ const GRANT: u8 = 45;
 const SET_CONTACT: u8 = 46;
 const BEFRIEND: u8 = 47;
 const SIGNAL: u8 = 48;
-/// A `SetPassword` that says which the old one was.
+/// A `SetPassword` that identifies the old password.
 pub(super) const CHANGE_PASSWORD: u8 = 49;
 pub(super) const GRANTED: u8 = 53;
 pub(super) const SET_SEEN_BY: u8 = 54;
@@ -38,14 +39,14 @@ const STANDINGS: [Standing; 5] = [
 ];
 const POLICIES: [WhoMayWrite; 3] = [WhoMayWrite::Everyone, WhoMayWrite::Friends, WhoMayWrite::Nobody];
 const VIEWERS: [WhoSees; 3] = [WhoSees::WhoMayWrite, WhoSees::Friends, WhoSees::Nobody];
-/// Stands above who may write and who sees, of whoever has to do with bots: what that is comes last.
+/// Flag above the write-policy and presence-visibility bits. If set, the account's bot data comes last.
 const HAS_BOTS: u8 = 1 << 4;
 const FRIENDSHIPS: [Friendship; 4] = [Friendship::Nothing, Friendship::Asked, Friendship::Invited, Friendship::Friends];
-/// Beside the friendship: he is starred; he has tags, which stand behind the rest.
+/// Flags in the friendship byte: the contact is starred; the contact has tags, which follow its other fields.
 const STARRED: u8 = 4;
 const TAGGED: u8 = 8;
 
-/// The byte that says what is done.
+/// Returns the command's kind byte.
 pub(super) fn kind_of(people: &People) -> u8 {
     match people {
         People::SignOut { .. } => SIGN_OUT,
@@ -144,7 +145,7 @@ pub(super) fn put(out: &mut impl Sink, people: &People) {
     }
 }
 
-/// Reads the fields of what this kind says.
+/// Reads the fields of a command of this kind.
 pub(super) fn read(kind: u8, f: &mut Fields<'_>) -> Result<People, Malformed> {
     let user = UserId(f.u64()?);
     Ok(match kind {
@@ -219,7 +220,7 @@ pub(super) fn put_befriended(out: &mut impl Sink, change: &Befriended) {
     out.text(&change.greeting);
 }
 
-/// Reads them.
+/// Reads the fields of an effect.
 pub(super) fn read_befriended(f: &mut Fields<'_>) -> Result<Befriended, Malformed> {
     let [user, peer, by] = [UserId(f.u64()?), UserId(f.u64()?), UserId(f.u64()?)];
     Ok(Befriended { user, peer, by, news: read_news(f)?, greeting: f.text()? })
@@ -232,7 +233,8 @@ pub(super) fn read_news(f: &mut Fields<'_>) -> Result<News, Malformed> {
     }
 }
 
-/// What a user's row says of the person. Who sees whether he is there is in the bits above who may write, where old rows have none.
+/// Writes the `Person` in a user's row. Presence visibility uses the bits above the write policy, which are zero in old
+/// rows.
 pub(super) fn put_person(out: &mut impl Sink, person: &Person) {
     put_one_of(out, &STANDINGS, person.standing);
     let has_bots = if person.bots == Bots::Nothing { 0 } else { HAS_BOTS };
@@ -257,7 +259,7 @@ pub(super) fn put_person(out: &mut impl Sink, person: &Person) {
     put_bots(out, &person.bots);
 }
 
-/// Reads it.
+/// Reads the `Person` in a user's row.
 pub(super) fn read_person(f: &mut Fields<'_>) -> Result<Person, Malformed> {
     let (standing, others) = (read_one_of(f, &STANDINGS)?, f.u8()?);
     let (policy, seen_by) = (one_of(f, &POLICIES, others & 3)?, one_of(f, &VIEWERS, (others & !HAS_BOTS) >> 2)?);
@@ -270,7 +272,7 @@ pub(super) fn read_person(f: &mut Fields<'_>) -> Result<Person, Malformed> {
     Ok(Person { standing, policy, seen_by, profile, forgotten, contacts: BTreeMap::from_iter(contacts), bots })
 }
 
-/// Stars and tags are said in bits that old rows have not set.
+/// Reads a contact. The star and tag flags use bits that are zero in old rows.
 fn read_contact(f: &mut Fields<'_>) -> Result<Contact, Malformed> {
     let said = f.u8()?;
     Ok(Contact {
@@ -299,7 +301,7 @@ fn read_profile(f: &mut Fields<'_>) -> Result<Profile, Malformed> {
     Ok(Profile { nickname: f.text()?, avatar: f.text()?, bio: f.text()?, extra: f.text()? })
 }
 
-/// Writes a value as its place in a list.
+/// Writes a value as its index in `all`.
 fn put_one_of<T: Copy + PartialEq>(out: &mut impl Sink, all: &[T], value: T) {
     out.u8(place_in(all, value));
 }
@@ -359,7 +361,7 @@ pub(crate) fn read_signal(bytes: &[u8]) -> Result<SignalBody, Malformed> {
 }
 
 impl Person {
-    /// Its bytes, as a user's row has them behind the rest.
+    /// Encodes the person as it is stored at the end of a user's row.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         put_person(&mut out, self);

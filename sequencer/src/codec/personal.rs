@@ -1,4 +1,5 @@
-//! The fields of what a member changes for himself, and of what his row keeps of it. Drawn in `docs/format.md`.
+//! Encoding of per-user conversation settings, in commands and in the member's row. See `docs/format.md` for the
+//! layouts.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ const MARK: u8 = 1;
 const CLEAR: u8 = 2;
 const HIDE: u8 = 3;
 const DRAFT: u8 = 4;
-/// Marks of which one says whether lists leave the conversation out.
+/// A `MARK` that also sets whether the conversation is hidden from lists.
 const MARK_HIDDEN: u8 = 5;
 
 /// Writes a change.
@@ -64,7 +65,7 @@ pub(super) fn read(f: &mut Fields<'_>) -> Result<Personal, Malformed> {
     Ok(Personal { conversation, user, what })
 }
 
-/// Writes what a row keeps, as far as its version 2 has a place for it.
+/// Writes the settings that version 2 of the row has fields for.
 pub(super) fn put_row(out: &mut impl Sink, row: &PersonalRow) {
     let PersonalRow { marks, hidden, draft: _ } = row;
     out.bool(marks.pinned);
@@ -90,7 +91,7 @@ pub(super) fn read_row(f: &mut Fields<'_>) -> Result<PersonalRow, Malformed> {
     Ok(PersonalRow { marks, hidden, draft: None })
 }
 
-/// Writes what it keeps beside that: parts of a member's row, each behind the number of the change that makes it.
+/// Writes the remaining settings as parts of the member's row, each tagged with the number of the change that sets it.
 pub(super) fn put_row_parts(out: &mut impl Sink, row: &PersonalRow) {
     if let Some(draft) = &row.draft {
         out.u8(DRAFT);
@@ -102,7 +103,7 @@ pub(super) fn put_row_parts(out: &mut impl Sink, row: &PersonalRow) {
     }
 }
 
-/// Reads one of them, behind its number.
+/// Reads one such part, after its tag.
 pub(super) fn read_row_part(part: u8, f: &mut Fields<'_>, row: &mut PersonalRow) -> Result<(), Malformed> {
     match part {
         DRAFT => row.draft = Some(read_draft(f)?),
@@ -119,7 +120,7 @@ fn read_hidden_below(f: &mut Fields<'_>) -> Result<Ordinal, Malformed> {
     }
 }
 
-/// What somebody has begun to write: something.
+/// Reads a draft, which must not be empty.
 pub(super) fn read_draft(f: &mut Fields<'_>) -> Result<Arc<str>, Malformed> {
     let text = f.text()?;
     if text.is_empty() { f.fail("a draft that says something") } else { Ok(text.into()) }

@@ -1,12 +1,12 @@
-//! Proposals on their way to whoever leads, many in a message, and their answers. Bytes are little-endian.
+//! Encoding of batches of proposals forwarded to leaders, and of their responses. Integers are little-endian.
 //!
 //! ```text
-//! proposals     version u8 | 0 u8 | count u32 x (shard u16 | number u64 | bytes u32 | what is handed over (`codec/forward.rs`))
-//! their answers version u8 | 0 u8 | count u32 x (number u64 | taken u8 | bytes u32 and the answer, if it is 1)
+//! proposals     version u8 | 0 u8 | count u32 x (shard u16 | number u64 | bytes u32 | the request (`codec/forward.rs`))
+//! responses     version u8 | 0 u8 | count u32 x (number u64 | taken u8 | bytes u32 and the response, if it is 1)
 //! ```
 //!
-//! What always holds: decoding never panics whatever the bytes, takes no memory before it has checked a length, and copies nothing of
-//! what is handed over.
+//! Invariants: decoding never panics on any input, checks each length before allocating, and never copies the forwarded
+//! bytes.
 
 use bytes::{Bytes, BytesMut};
 use logstore::id::ShardId;
@@ -15,10 +15,10 @@ use super::Malformed;
 use super::field::{Fields, Sink};
 
 const VERSION: u8 = 1;
-/// Of a proposal beside its bytes.
+/// Encoded length of a proposal without its payload.
 const HANDED_OVER_LEN: usize = 14;
 
-/// A proposal for whoever leads a shard.
+/// A proposal forwarded to a shard's leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HandedOver {
     pub(crate) shard: ShardId,
@@ -26,7 +26,7 @@ pub(crate) struct HandedOver {
     pub(crate) bytes: Bytes,
 }
 
-/// Its answer; `None`: nothing is taken there.
+/// The response to a forwarded proposal. `bytes` is `None` if the peer did not accept it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HandedBack {
     pub(crate) number: u64,
@@ -72,13 +72,13 @@ pub(crate) fn decode_proposal_answers(bytes: &Bytes) -> Result<Vec<HandedBack>, 
     fields.finish().map(|()| answers)
 }
 
-/// What another codec has written.
+/// Writes another codec's output, prefixed by its length.
 fn put_rest(out: &mut BytesMut, bytes: &Bytes) {
     out.u32(bytes.len() as u32);
     out.put(bytes);
 }
 
-/// The same as a part of `all`, which the fields are of.
+/// Reads length-prefixed bytes as a slice of `all`, the buffer that `fields` reads from.
 fn read_rest(fields: &mut Fields<'_>, all: &Bytes) -> Result<Bytes, Malformed> {
     let len = fields.u32()? as usize;
     let at = fields.at();

@@ -1,4 +1,4 @@
-//! The fields of what becomes of push tokens, and of who follows the log. Drawn in `docs/format.md`.
+//! Encoding of the commands and rows for push tokens and log followers. See `docs/format.md` for the layouts.
 
 use bytes::BytesMut;
 use logstore::id::{ConversationId, LogIndex, SeqId, TimeMs, UserId};
@@ -13,7 +13,7 @@ pub(super) const REGISTER: u8 = 65;
 pub(super) const DROP: u8 = 66;
 pub(super) const FOLLOW: u8 = 67;
 
-/// The byte that says what becomes of a token.
+/// Returns the change's kind byte.
 pub(super) fn kind_of(change: &TokenChange) -> u8 {
     match change {
         TokenChange::Register { .. } => REGISTER,
@@ -105,7 +105,7 @@ fn read_tokens(f: &mut Fields<'_>) -> Result<PushTokensRow, Malformed> {
     if row.0.len() <= PushTokensRow::MAX { Ok(row) } else { f.fail("no more tokens than a place has") }
 }
 
-/// Writes what becomes of a follower.
+/// Writes a log follower command.
 pub(super) fn put_follow<S: Sink>(out: &mut S, change: &Follow) {
     match change {
         Follow::From { name, after } => {

@@ -1,4 +1,5 @@
-//! The fields of what removes messages, and the body of the record that says that one was recalled. Drawn in `docs/format.md`.
+//! Encoding of the commands that remove messages, and of the body of a recall record. See `docs/format.md` for the
+//! layouts.
 
 use bytes::{Bytes, BytesMut};
 use logstore::id::{ClientMsgId, ConversationId, LogIndex, Ordinal, SeqId, TimeMs, UserId};

@@ -1,5 +1,5 @@
-//! The fields of what a shard is told of itself: whose history it is of, which segments are to be one, what is said of the cluster.
-//! Drawn in `docs/format.md`.
+//! Encoding of shard-level commands: initialization, history ids, compaction plans and cluster metadata. See
+//! `docs/format.md` for the layouts.
 
 use logstore::id::{Bucket, HistoryId, SegmentOrdinal, ShardId};
 use logstore::segment::Level;
@@ -64,7 +64,7 @@ pub(super) fn put_merge(
     }
 }
 
-/// `is_drop`: the command's kind says that something is dropped.
+/// `is_drop`: the command kind indicates that the merge drops removed records.
 pub(super) fn read_merge(f: &mut Fields<'_>, is_drop: bool) -> Result<Command, Malformed> {
     let (first, last) = (SegmentOrdinal(f.u64()?), SegmentOrdinal(f.u64()?));
     let level = Level(f.u8()?);

@@ -64,11 +64,11 @@ const UPLOADS: u8 = 22;
 const LIFETIMES: u8 = 33;
 pub(super) const REDACTED: u8 = 34;
 
-/// Bytes of every key but a name's, at most.
+/// Maximum encoded length of any key except a name.
 const KEY_LEN: usize = 1 + 2 + 16 + 8;
 
 impl Key {
-    /// What the keys of rows begin with that are always in memory.
+    /// Key prefixes of the rows that are always in memory.
     pub(crate) const RESIDENT_PREFIXES: [[u8; 1]; 7] =
         [[OUTBOX], [OUTBOX_PAGE], [INBOX], [SHARD], [FIGURES], [FACTS], [FOLLOWERS]];
 
@@ -173,17 +173,17 @@ impl Key {
         out.freeze()
     }
 
-    /// Where notes for merges begin among all keys.
+    /// Start of the key range of the removal notes that compaction reads.
     pub(crate) fn first_note() -> Bytes {
         Bytes::from_static(&[TRIMMED])
     }
 
-    /// Where they end.
+    /// Exclusive end of the key range of removal notes.
     pub(crate) fn after_notes() -> Bytes {
         Bytes::from_static(&[ERASED + 1])
     }
 
-    /// Between which keys the notes of lifetimes are.
+    /// The key range of lifetime notes.
     pub(crate) fn notes_of_lifetimes() -> [Bytes; 2] {
         [LIFETIMES, LIFETIMES + 1].map(|table| Bytes::copy_from_slice(&[table]))
     }
@@ -236,7 +236,7 @@ fn conversation(f: &mut Fields<'_>) -> Result<ConversationId, Malformed> {
     f.array("a conversation").map(|bytes| ConversationId(u128::from_be_bytes(bytes)))
 }
 
-/// A conversation behind its bucket.
+/// Reads a bucket and a conversation id, and checks that they match.
 fn in_bucket(f: &mut Fields<'_>) -> Result<ConversationId, Malformed> {
     let bucket = f.array("a bucket").map(u16::from_be_bytes)?;
     let conversation = conversation(f)?;
@@ -251,7 +251,7 @@ fn shard(f: &mut Fields<'_>) -> Result<ShardId, Malformed> {
     f.array("a shard").map(|bytes| ShardId(u16::from_be_bytes(bytes)))
 }
 
-/// A name takes all the rest: nothing has to end it, and it sorts as it is.
+/// A name takes the rest of the key, so it needs no terminator and sorts by its own bytes.
 fn name(bytes: &[u8]) -> Result<Key, Malformed> {
     match std::str::from_utf8(bytes) {
         Ok(name) => Ok(Key::Name(name.to_owned())),

@@ -1,7 +1,7 @@
-//! The values of sealed rows. Drawn in `docs/format.md`.
+//! Encoding of the values of sealed rows. See `docs/format.md` for the layouts.
 //!
-//! What always holds: a value begins with its version and is whole, never a difference; decoding never panics whatever
-//! the bytes, takes no memory before it has checked a length, and accepts only what encoding could have written.
+//! Invariants: a value starts with its version and holds the whole row, never a diff. Decoding never panics on any
+//! input, checks each length before allocating, and accepts only what the encoder could have written.
 
 mod account;
 mod conversation;
@@ -25,17 +25,20 @@ use crate::{Effect, Level};
 
 /// The version of most rows.
 const VERSION: u8 = 1;
-/// The version of a row that says what a row of version 1 had no place for, behind that.
+/// Version of a row with extra fields after those of version 1.
 const VERSION_MORE: u8 = 2;
-/// The version of a conversation's row that says where an import of it is, behind that.
+/// Version of a conversation row with import progress after the fields of version 2.
 const VERSION_IMPORT: u8 = 3;
-/// The version of a conversation's row that says more than that: behind version 1 are parts that say which they are. Of a member's row that
-/// says for what his phones were woken, or what he has begun to write. Of a user's row that says when his sessions were refreshed, or how often all were ended. Of a shard's row
-/// that says what is not finished.
+/// Version of a row with further parts after the fields of version 1. It is used for:
+///
+/// - a conversation row with more data than version 3 holds, in tagged parts;
+/// - a member row with a push notification position or a draft;
+/// - a user row with session refresh times or a count of global sign-outs;
+/// - a shard row with unfinished work.
 const VERSION_PARTS: u8 = 4;
 /// The version of a shard's row above level 1: the level, then the whole value as it would be written at level 1.
 const VERSION_LEVEL: u8 = 5;
-/// Room for most rows at once.
+/// Initial buffer capacity, enough for most rows.
 const ROW_BYTES: usize = 128;
 
 /// A row that is sealed as one value.
@@ -46,12 +49,12 @@ pub(crate) trait StateRow: Sized {
     /// Reads what `put` writes.
     fn read(f: &mut Fields<'_>) -> Result<Self, Malformed>;
 
-    /// Whether it says what version 1 has no place for.
+    /// Whether the row has fields that version 1 cannot represent.
     fn has_more(&self) -> bool {
         false
     }
 
-    /// Writes that.
+    /// Writes the version 2 fields.
     fn put_more(&self, _out: &mut BytesMut) {}
 
     /// Reads what `put_more` writes.
@@ -59,12 +62,12 @@ pub(crate) trait StateRow: Sized {
         f.fail("a row of version 1")
     }
 
-    /// Whether it says where an import is.
+    /// Whether the row holds import progress.
     fn has_import(&self) -> bool {
         false
     }
 
-    /// Writes that.
+    /// Writes the import progress.
     fn put_import(&self, _out: &mut BytesMut) {}
 
     /// Reads what `put_import` writes.
@@ -72,12 +75,12 @@ pub(crate) trait StateRow: Sized {
         f.fail("a row of a version that is known")
     }
 
-    /// Whether it says what no version above has a place for.
+    /// Whether the row has data that versions 1 to 3 cannot represent.
     fn has_parts(&self) -> bool {
         false
     }
 
-    /// Writes all that version 1 has no place for, in parts.
+    /// Writes everything that version 1 cannot represent, as parts.
     fn put_parts(&self, _out: &mut BytesMut) {}
 
     /// Reads what `put_parts` writes.
@@ -168,12 +171,12 @@ pub(crate) fn put_trimmed(before: SeqId) -> Bytes {
     value(VERSION, |out| out.u64(before.0))
 }
 
-/// The value of a note of how long messages last.
+/// The value of a note that holds a conversation's message lifetimes.
 pub(crate) fn put_lifetimes_note(lifetimes: &[Lifetime]) -> Bytes {
     value(VERSION, |out| put_lifetimes(out, lifetimes))
 }
 
-/// The value of a place: its key says all.
+/// The value of a membership index (`Place`) row. All its information is in the key.
 pub(crate) fn put_place() -> Bytes {
     Bytes::from_static(&[VERSION])
 }
@@ -213,7 +216,7 @@ impl Row {
         }
     }
 
-    /// The row of a key from its value's bytes.
+    /// Decodes the value stored under `key`.
     pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, Malformed> {
         let mut f = Fields::new(bytes, 0);
         let has_level = *key == Key::Shard && bytes.first() == Some(&VERSION_LEVEL);

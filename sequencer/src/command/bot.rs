@@ -1,43 +1,43 @@
-//! What is done with bots: accounts that programs act for, each of which belongs to a user.
+//! Commands for bots: accounts that are driven by programs and owned by a user.
 //!
 //! ```text
 //!  the owner's home                      the bot's home
 //!  Own ───────────BotOwned─────────────▶ the account is a bot: AddKey, DropKey
-//!      ◀──────────BotGone─────────────── it is not, or not any more
+//!      ◀──────────BotGone─────────────── it is not a bot, or no longer one
 //! ```
 //!
-//! What always holds: nobody does anything with a bot but its owner and administrators.
+//! Invariant: only a bot's owner and administrators can manage it.
 
 use logstore::id::UserId;
 
 use crate::state::BotKey;
 
-/// A step in the life of a bot.
+/// A command that creates or manages a bot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BotStep {
-    /// An account without a password, made for this, is a user's bot from now on. At the owner's home.
+    /// Makes a newly created, passwordless account a user's bot. Applied on the owner's home shard.
     Own {
-        /// Whose it is.
+        /// The owner.
         owner: UserId,
         /// The account.
         bot: UserId,
-        /// Most bots that whoever proposes it allows any user.
+        /// The proposer's limit on bots per user.
         most: u32,
     },
-    /// Somebody who shows this key acts for the bot. At the bot's home.
+    /// Adds an API key whose holder can act as the bot. Applied on the bot's home shard.
     AddKey {
         /// The bot.
         bot: UserId,
-        /// Who wants that; 0: an administrator.
+        /// The requesting user, or 0 for an administrator.
         by: UserId,
-        /// The key. Since when it is good, apply says.
+        /// The key. Apply sets the time from which it is valid.
         key: BotKey,
     },
-    /// Nobody acts for the bot by this key any more. At the bot's home.
+    /// Revokes an API key. Applied on the bot's home shard.
     DropKey {
         /// The bot.
         bot: UserId,
-        /// Who wants that; 0: an administrator.
+        /// The requesting user, or 0 for an administrator.
         by: UserId,
         /// The key's number.
         key: u64,
@@ -45,7 +45,7 @@ pub enum BotStep {
 }
 
 impl BotStep {
-    /// At whose home it is done.
+    /// The user whose home shard applies this command.
     pub fn home(&self) -> UserId {
         match self {
             BotStep::Own { owner, .. } => *owner,

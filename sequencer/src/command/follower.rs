@@ -1,37 +1,39 @@
-//! Who follows a shard's log from outside, and how far each has got: pushes to phones, and hooks.
+//! Commands that record the positions of log followers: the push notification and webhook consumers of a shard's log.
 
 use logstore::id::{ConversationId, LogIndex, SeqId, UserId};
 
-/// A change of what the shard notes of a follower.
+/// A change to a log follower's replicated state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Follow {
-    /// It begins after an entry, be it that it has been further; `None`: it follows no more.
+    /// Starts the follower after an entry, even if it had got further. `None` removes the follower.
     From {
         /// The follower.
         name: String,
-        /// The last entry that it needs not hear of.
+        /// The last entry that it does not need to process.
         after: Option<LogIndex>,
     },
-    /// It has done with everything up to an entry. Only forward, and only since it began there.
+    /// Records that the follower has processed everything up to an entry. The position only moves forward, and only if
+    /// the follower has not been restarted since `begun`.
     Reached {
         /// The follower.
         name: String,
-        /// The entry by which it began, so that one that was sent back is not told to be further.
+        /// The entry that started the follower. This keeps a stale report from advancing a follower that has been
+        /// rewound.
         begun: LogIndex,
-        /// The last entry that is done with.
+        /// The last entry processed.
         upto: LogIndex,
     },
-    /// Phones were woken, above what all pushes have done with: who leads next need not wake them again.
+    /// Records push notifications sent beyond the follower's position, so that the next leader need not repeat them.
     Woken(Vec<Woken>),
 }
 
-/// Whose phones were woken, and for what.
+/// A member who was sent a push notification, and the message it was for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Woken {
-    /// Where the message is.
+    /// The message's conversation.
     pub conversation: ConversationId,
     /// The member.
     pub user: UserId,
-    /// The newest message that he was woken for.
+    /// The newest message that the member was notified of.
     pub seq: SeqId,
 }

@@ -1,126 +1,126 @@
-//! What may change of a group beside its members.
+//! Commands that change a group, other than its membership.
 
 use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
 
-/// A change of a group that is none of its members. What it says is also the body of the record it makes.
+/// A change to a group other than its membership. The change is also the body of the record that it appends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupEdit {
     /// The group.
     pub group: ConversationId,
-    /// Who asks; decides what is allowed.
+    /// The requesting user, whose role determines what is allowed.
     pub actor: UserId,
-    /// Names the edit once within (group, actor).
+    /// Idempotency key, unique within (group, actor).
     pub request: ClientMsgId,
     /// As in [`Send::checked_upto`](super::Send::checked_upto); set by the proposer.
     pub checked_upto: u64,
-    /// What changes.
+    /// The change.
     pub what: GroupEdited,
-    /// Who is told of a request to join, beside the owner, if he is an admin: found by the proposer, which may look at all members as apply
-    /// may not.
+    /// Users to notify of a join request besides the owner, provided that they are admins. The proposer finds them,
+    /// because it may scan all members and apply may not.
     pub admins: Vec<UserId>,
 }
 
-/// Names a link by which users join a group: a hash of its secret, of which nobody makes the link.
+/// Identifies an invite link. It is a hash of the link's secret, so the link cannot be derived from it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u128);
 
-/// What changed of a group.
+/// A change to a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupEdited {
-    /// Its name, how it presents itself, its rules.
+    /// Changes the group's name, profile or rules.
     Set(GroupSet),
-    /// What is announced; empty: nothing any more.
+    /// Sets the announcement. An empty text clears it.
     Announced(String),
-    /// Members became admins, or are admins no more.
+    /// Grants or revokes the admin role.
     Roles {
         /// Whether they are admins now.
         admin: bool,
-        /// Who.
+        /// The affected members.
         users: Vec<UserId>,
     },
-    /// It has another owner; the one before is an admin.
+    /// Transfers ownership. The previous owner becomes an admin.
     Transferred(UserId),
-    /// A member, or all of them, may not write before a time; owner and admins may.
+    /// Mutes one member, or all, until a given time. The owner and admins can still write.
     Muted {
-        /// Who; 0: all.
+        /// The muted member, or 0 for all members.
         user: UserId,
-        /// By the log's time; one that is over: they may write again.
+        /// End of the mute, in log time. A time in the past unmutes.
         until: TimeMs,
     },
-    /// There is a link by which users join.
+    /// Creates an invite link.
     Linked {
-        /// Its name.
+        /// The link's id.
         link: LinkId,
-        /// It is over at this time of the log.
+        /// Expiry, in log time.
         until: TimeMs,
-        /// So many may join by it.
+        /// Maximum number of users who can join through it.
         uses: u32,
     },
-    /// A link lets nobody in any more.
+    /// Revokes an invite link.
     Unlinked(LinkId),
-    /// A member is called something else in this group.
+    /// Sets a member's nickname in this group.
     Nicknamed {
-        /// Who.
+        /// The member.
         user: UserId,
-        /// What, length-checked; empty: as everywhere.
+        /// The nickname, length-checked. An empty one restores the user's usual name.
         name: String,
     },
-    /// A message is kept in sight, or no more.
+    /// Pins or unpins a message.
     Pinned {
-        /// Which.
+        /// The message's seq_id.
         seq: SeqId,
-        /// Whether it is from now on.
+        /// True to pin, false to unpin.
         is_pinned: bool,
     },
-    /// These may join.
+    /// Invites these users.
     Invited(Vec<UserId>),
-    /// The actor asks to be let in.
+    /// The actor requests to join.
     Asked,
-    /// Invitations and requests of these are over, and they have not joined.
+    /// Ends these users' invitations and join requests without adding them.
     Declined(Vec<UserId>),
-    /// Nobody writes or joins any more; who is in is taken out next.
+    /// Dissolves the group: nobody can write or join. The members are removed afterwards.
     Dissolved,
-    /// What is said from here on lasts so many milliseconds; 0: for ever. Of a 1:1, too.
+    /// Sets the lifetime of subsequent messages, in milliseconds. 0 means unlimited. Also applies to a 1:1.
     Lifetime(u64),
 }
 
-/// Settings that change; `None`: as it was.
+/// An update to a group's settings. `None` leaves a setting unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupSet {
     /// The group's name, length-checked.
     pub name: Option<String>,
-    /// Names a picture, as the application understands it.
+    /// A reference to a picture, interpreted by the application.
     pub avatar: Option<String>,
-    /// What it is about.
+    /// The group's description.
     pub description: Option<String>,
-    /// Who may join.
+    /// The join policy.
     pub joining: Option<Joining>,
-    /// Whether who joins sees what was before.
+    /// Whether new members see earlier messages.
     pub shows_history: Option<bool>,
     /// Whether only owner and admins write.
     pub admins_post: Option<bool>,
-    /// Most members; 0: as many as the cluster allows.
+    /// Member limit. 0 means the cluster's limit.
     pub members_max: Option<u32>,
-    /// Members write once in so many seconds; 0: as often as they like.
+    /// Slow mode: minimum seconds between a member's messages. 0 turns it off.
     pub slow_seconds: Option<u32>,
     /// Whether members who may write pin messages, too.
     pub members_pin: Option<bool>,
 }
 
-/// Who may join a group without having been added.
+/// The join policy for users whom nobody has added.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Joining {
-    /// Who is invited.
+    /// Only invited users can join.
     #[default]
     Invited,
-    /// Also who asks, once an admin agrees.
+    /// Users can also request to join, subject to an admin's approval.
     Requested,
-    /// Everybody.
+    /// Anyone can join.
     Open,
 }
 
 impl GroupEdited {
-    /// Whom it names.
+    /// The users that the change refers to.
     pub fn users(&self) -> &[UserId] {
         match self {
             GroupEdited::Roles { users, .. } | GroupEdited::Invited(users) | GroupEdited::Declined(users) => users,

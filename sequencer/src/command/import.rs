@@ -1,12 +1,12 @@
-//! Taking an export into a running cluster: what its lines become.
+//! Commands that import an export into a running cluster.
 //!
 //! ```text
 //!   Ids, Name, Account          Begin ──▶ Members, Record ... ──▶ End         Relation
 //!   in every shard, at homes    the conversation is hidden    └─▶ GiveUp      at homes, when all are there
 //! ```
 //!
-//! What always holds: every step can be repeated and changes nothing then, so that an import that was interrupted is taken up by
-//! running it again; ids, seq_ids, ordinals and times are those of the export.
+//! Invariants: every step is idempotent, so an interrupted import is resumed by running it again. Ids, seq_ids,
+//! ordinals and times are preserved from the export.
 
 use bytes::Bytes;
 use logstore::RecordKind;
@@ -14,75 +14,75 @@ use logstore::id::{BodyHash, ClientMsgId, ConversationId, Ordinal, SeqId, Server
 
 use crate::state::{Changed, ConversationRow, MemberRow, MessageKey, NameRow, Reactor, RelationRow, UserRow};
 
-/// Names the import of one input: the same input is the same import, whenever and from wherever it is run.
+/// Identifies the import of one input. The same input has the same id, whenever and wherever it is imported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ImportId(pub u128);
 
 /// One step of an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Import {
-    /// These ids, and all below them, were given out elsewhere. To every shard, before anything else.
+    /// Reserves these ids and all lower ones, which were issued elsewhere. Sent to every shard before any other step.
     Ids {
         /// The highest id of a record.
         last_record: ServerMsgId,
         /// The highest id of an account.
         last_user: UserId,
     },
-    /// An account, at its home; the same account as there is changes nothing.
+    /// Imports an account on its home shard. Does nothing if the same account already exists.
     Account {
         /// Its id.
         user: UserId,
-        /// What it is; its sessions do not count.
+        /// The account's row. Its sessions are ignored.
         row: UserRow,
     },
-    /// Whose a name is, at the name's shard.
+    /// Imports a name claim on the name's shard.
     Name {
         /// The name.
         name: String,
-        /// Whose it is.
+        /// The claim, which identifies the name's owner.
         row: NameRow,
     },
-    /// A user's side of a 1:1, at its home; what the home knows already stays.
+    /// Imports a user's side of a 1:1 on their home shard. Existing state is kept.
     Relation {
-        /// Whose.
+        /// The user.
         user: UserId,
-        /// The other.
+        /// The other participant.
         peer: UserId,
-        /// What it knows.
+        /// The relation's state.
         row: RelationRow,
     },
-    /// A conversation that is not there yet, or empty, begins to be imported: nobody sees it until its [`Import::End`].
+    /// Starts importing a conversation that is absent or empty. It stays hidden until its [`Import::End`].
     Begin {
-        /// Which.
+        /// The conversation.
         conversation: ConversationId,
-        /// By which import.
+        /// The import that it belongs to.
         import: ImportId,
-        /// As it is in the export; where its head is does not count yet.
+        /// The row from the export. Its head is ignored for now.
         row: ConversationRow,
     },
-    /// Who is or was in it; a blank row takes somebody out again.
+    /// Imports current and former members. A blank row removes a member again.
     Members {
         /// The conversation.
         conversation: ConversationId,
         /// The import that it belongs to.
         import: ImportId,
-        /// Each with the whole row.
+        /// The members, each with their whole row.
         members: Vec<(UserId, MemberRow)>,
     },
-    /// What has become of some of its messages, whose edits come as records.
+    /// Imports the edit and reaction state of some messages. The edits themselves are imported as records.
     Changes {
         /// The conversation.
         conversation: ConversationId,
         /// The import that it belongs to.
         import: ImportId,
-        /// What each was edited by and reacted with.
+        /// Each message's edits and reactions.
         messages: Vec<Changed>,
-        /// Who reacted to which.
+        /// The users who reacted, by message.
         reactors: Vec<(SeqId, Reactor)>,
     },
-    /// Its next record.
+    /// Imports the conversation's next record.
     Record(ImportedRecord),
-    /// All of it is there: it is shown from now on.
+    /// Completes the conversation's import and makes it visible.
     End {
         /// The conversation.
         conversation: ConversationId,
@@ -94,55 +94,55 @@ pub enum Import {
         last_ordinal: Ordinal,
         /// The time of its newest record.
         last_time: TimeMs,
-        /// Of a group, how many are members now; else 0.
+        /// The current member count of a group, otherwise 0.
         members: u32,
     },
-    /// The import is given up before its end: what it has brought is trimmed, and the conversation is as it was but for the seq_ids that
-    /// are used up. Members of a group are taken out before.
+    /// Aborts an unfinished import. The imported records are trimmed, and the conversation returns to its earlier
+    /// state, except that the seq_ids stay used. A group's members are removed beforehand.
     GiveUp {
         /// The conversation.
         conversation: ConversationId,
-        /// The import that is given up.
+        /// The import to abort.
         import: ImportId,
     },
 }
 
-/// A record with all that it was given where it comes from.
+/// A record with all the ids and times assigned to it at its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImportedRecord {
-    /// Where it belongs.
+    /// Its conversation.
     pub conversation: ConversationId,
     /// The import that it belongs to.
     pub import: ImportId,
-    /// Its place.
+    /// Its seq_id.
     pub seq: SeqId,
     /// Countable messages up to and including it.
     pub ordinal: Ordinal,
-    /// What it is.
+    /// Its kind.
     pub kind: RecordKind,
-    /// Who sent it.
+    /// Its sender.
     pub sender: UserId,
     /// The id the server gave it.
     pub server_msg_id: ServerMsgId,
     /// The id its sender gave it.
     pub client_msg_id: ClientMsgId,
-    /// What tells a retry from another message.
+    /// The hash that distinguishes a retry from a different message.
     pub body_hash: BodyHash,
     /// When it was accepted.
     pub time: TimeMs,
-    /// `None`: it was removed.
+    /// Its body, or `None` if that was removed.
     pub body: Option<Bytes>,
 }
 
 impl ImportedRecord {
-    /// Whether anybody can have sent it in its conversation; apply refuses it otherwise.
+    /// Whether the sender is possible in this conversation. Apply refuses the record otherwise.
     pub fn has_possible_sender(&self) -> bool {
         MessageKey { conversation: self.conversation, sender: self.sender, id: self.client_msg_id }.is_possible()
     }
 }
 
 impl Import {
-    /// A conversation whose bucket says which shard takes the step; `None`: every one.
+    /// A conversation whose bucket determines the shard that applies this step. `None` means every shard.
     pub fn place(&self) -> Option<ConversationId> {
         Some(match self {
             Import::Ids { .. } => return None,

@@ -1,32 +1,33 @@
-//! What happens to something that was uploaded, at its owner's home.
+//! Commands for the lifecycle of an uploaded file, applied on its owner's home shard.
 //!
 //! ```text
 //!  Create ──▶ (its bytes come) ──▶ Bytes ──▶ Refer ──▶ (a message is sent) ──▶ Settle ──▶ Release ──▶ (its bytes go) ──▶ Bytes
 //!     └──────────────────────────────────── nothing refers to it ─────────────────────────────▲
 //! ```
 //!
-//! What always holds: a message refers to what is there, for it is noted here before it is sent; bytes are removed only after the log has
-//! said that nothing refers to them, and nothing can from then on.
+//! Invariants: a message only refers to a file that exists, because the reference is recorded here before the message
+//! is sent. A file's bytes are deleted only after the log has recorded that it has no references, and none can be added
+//! after that.
 
 use logstore::id::{ClientMsgId, ConversationId, MediaId, NodeId, SeqId, TimeMs, UserId};
 
-/// A step in the life of media.
+/// A step in a media file's lifecycle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MediaStep {
-    /// Somebody is about to upload something. The same one created again is answered the same.
+    /// Registers an upload before it starts. A retry gets the same response.
     Create {
         /// Chosen by the service from owner and request.
         media: MediaId,
-        /// Who.
+        /// The uploading user.
         owner: UserId,
-        /// What.
+        /// The file's metadata.
         about: MediaAbout,
-        /// The node that will have its bytes; 0: a store that all nodes reach.
+        /// The node that will store the bytes, or 0 for a store shared by all nodes.
         place: NodeId,
-        /// How much he may.
+        /// The user's upload limits.
         terms: UploadTerms,
     },
-    /// A message that refers to it is about to be sent.
+    /// Records a reference from a message that is about to be sent.
     Refer {
         /// The media.
         media: MediaId,
@@ -34,19 +35,20 @@ pub enum MediaStep {
         owner: UserId,
         /// The message.
         message: MessageName,
-        /// Most messages that refer to it.
+        /// Maximum number of messages that may refer to the file.
         messages_max: u32,
     },
-    /// What has become of such a message.
+    /// Records whether a message announced by `Refer` was sent.
     Settle {
         /// The media.
         media: MediaId,
         /// The message.
         message: MessageName,
-        /// Its place; 0: it was not sent.
+        /// Its seq_id, or 0 if it was not sent.
         seq: SeqId,
     },
-    /// Messages do not refer to it any more. With the last one it is given up, if nothing has referred to it since `idle_before`.
+    /// Removes references from messages. Once none is left, the file is marked for deletion if it has been unreferenced
+    /// since `idle_before`.
     Release {
         /// The media.
         media: MediaId,
@@ -55,19 +57,20 @@ pub enum MediaStep {
         /// Log time.
         idle_before: TimeMs,
     },
-    /// Its bytes have come, all of them and as announced; or, of what was given up, they are gone. Where they come first they stay.
+    /// Records that the file's bytes have arrived, complete and as declared, or that the bytes of a file marked for
+    /// deletion are gone. The file stays at the first location that receives it.
     Bytes {
         /// The media.
         media: MediaId,
-        /// The node that has them, or had; 0: a store that all nodes reach.
+        /// The node that has or had the bytes, or 0 for a store shared by all nodes.
         place: NodeId,
-        /// Which of both.
+        /// True if the bytes have arrived, false if they were deleted.
         are_there: bool,
     },
 }
 
 impl MediaStep {
-    /// The media whose step it is.
+    /// The file that this step applies to.
     pub fn media(&self) -> MediaId {
         match self {
             MediaStep::Create { media, .. }
@@ -79,39 +82,39 @@ impl MediaStep {
     }
 }
 
-/// What an upload is.
+/// An upload's metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct MediaAbout {
     /// The conversation that it is for.
     pub conversation: ConversationId,
-    /// Bytes.
+    /// Size in bytes.
     pub size: u64,
-    /// SHA-256 of them.
+    /// SHA-256 of the content.
     pub hash: [u8; 32],
     /// MIME type, in lower case.
     pub mime: String,
-    /// What its owner calls it.
+    /// The file name given by its owner.
     pub name: String,
 }
 
-/// How much a user may upload.
+/// A user's upload limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UploadTerms {
-    /// When this upload is over, log time.
+    /// Expiry of this upload, in log time.
     pub until: TimeMs,
-    /// Most uploads that are not over and that no message refers to.
+    /// Maximum number of unexpired uploads that no message refers to.
     pub open_max: u32,
-    /// Most bytes a day.
+    /// Maximum bytes per day.
     pub day_bytes_max: u64,
 }
 
-/// Names a message before it has a place.
+/// Identifies a message before it has a seq_id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct MessageName {
-    /// Where to.
+    /// Its conversation.
     pub conversation: ConversationId,
-    /// Who sends it.
+    /// Its sender.
     pub sender: UserId,
-    /// Names it once within both.
+    /// Its id, unique within (conversation, sender).
     pub id: ClientMsgId,
 }

@@ -1,4 +1,4 @@
-//! What people do with their accounts, and with each other.
+//! Commands for accounts, contacts and friendships.
 //!
 //! ```text
 //!  home of the lower id              home of the higher id             the 1:1's shard
@@ -6,111 +6,113 @@
 //!      └─────GrantDirect────────────────┼──GrantDirect────▶ who may write from now on
 //! ```
 //!
-//! What always holds: whether two are friends is decided in one place, at the home of the one with the lower id; the other's home
-//! is told and never decides. Everything else is the affair of one home.
+//! Invariants: a friendship is decided in one place, the home shard of the lower user id. The other user's home shard
+//! is only notified. Every other command concerns a single home shard.
 
 use bytes::Bytes;
 use logstore::id::{ClientMsgId, LogIndex, UserId};
 
 use crate::state::{News, PhcMark, Profile, Standing, WhoMayWrite, WhoSees};
 
-/// A command about a person, at that one's home.
+/// A command about a user, applied on their home shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum People {
     /// Ends sessions.
     SignOut {
-        /// Whose.
+        /// The account.
         user: UserId,
-        /// Which.
+        /// The sessions to end.
         sessions: Sessions,
     },
     /// Sets another password and ends sessions that were opened with the old one.
     SetPassword {
-        /// Whose.
+        /// The account.
         user: UserId,
         /// argon2id PHC string.
         password_phc: String,
-        /// The session that stays; 0: none does.
+        /// The session to keep, or 0 for none.
         keep: u64,
-        /// The old one that was given: refused if it is another by now. `None`: an administrator sets it.
+        /// Identifies the old password that was checked. The command is refused if the password has changed since.
+        /// `None` when an administrator sets the password.
         old: Option<PhcMark>,
     },
-    /// Says whether an account may be used.
+    /// Sets an account's status.
     SetStanding {
-        /// Whose.
+        /// The account.
         user: UserId,
-        /// What holds from now on. Deleted is for ever.
+        /// The new status. Deletion is permanent.
         standing: Standing,
     },
-    /// What a user tells of himself.
+    /// Sets a user's profile.
     SetProfile {
-        /// Who.
+        /// The account.
         user: UserId,
-        /// All of it.
+        /// The complete new profile.
         profile: Profile,
     },
-    /// Who may write to a user. 1:1s that are open follow by [`People::Grant`], and until [`People::Granted`] that is listed as unfinished.
+    /// Sets who may write to a user. Existing 1:1s are updated by [`People::Grant`], and the change is listed as
+    /// unfinished until [`People::Granted`].
     SetPolicy {
-        /// Who says so.
+        /// The account.
         user: UserId,
-        /// Who may.
+        /// The new policy.
         policy: WhoMayWrite,
     },
-    /// Who sees whether a user is there.
+    /// Sets who can see a user's presence.
     SetSeenBy {
-        /// Who says so.
+        /// The account.
         user: UserId,
-        /// Who does.
+        /// The new audience.
         by: WhoSees,
     },
-    /// Tells the shards of open 1:1s anew who may write there, as far as this home decides.
+    /// Resends this home shard's write permissions to the shards of existing 1:1s.
     Grant {
-        /// Whose home this is.
+        /// The user whose home shard this is.
         user: UserId,
-        /// The others.
+        /// The other participants of the 1:1s.
         peers: Vec<UserId>,
     },
-    /// All 1:1s have been told what has changed up to an entry.
+    /// Records that the permission changes up to an entry have been sent to all 1:1s.
     Granted {
-        /// Whose home this is.
+        /// The user whose home shard this is.
         user: UserId,
-        /// What later entries have changed is still to be told.
+        /// The last entry covered. Changes in later entries still have to be sent.
         upto: LogIndex,
     },
-    /// What a user makes of somebody else.
+    /// Changes a user's settings for one contact.
     SetContact {
-        /// Who.
+        /// The account.
         user: UserId,
-        /// Of whom.
+        /// The contact.
         peer: UserId,
-        /// What.
+        /// The change.
         change: ContactChange,
     },
-    /// A step to or from a friendship, at the home of the one with the lower id.
+    /// Changes a friendship. Applied on the home shard of the lower user id.
     Befriend {
-        /// Who takes it.
+        /// The acting user.
         user: UserId,
-        /// Towards whom.
+        /// The other user.
         peer: UserId,
-        /// Which.
+        /// The action.
         step: FriendStep,
     },
-    /// Tells a user something that an application has defined, at that one's home.
+    /// Sends an application-defined signal to a user. Applied on the recipient's home shard.
     Signal {
-        /// Whom.
+        /// The recipient.
         to: UserId,
-        /// Who does.
+        /// The sender.
         from: UserId,
-        /// Names it once within (to, from).
+        /// Idempotency key, unique within (to, from).
         request: ClientMsgId,
-        /// What it is, in the application's words.
+        /// The signal's type, defined by the application.
         name: String,
         /// Opaque.
         content: Bytes,
     },
 }
 
-/// Some of a user's sessions.
+/// A selection of a user's sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sessions {
     /// This one.
@@ -119,45 +121,45 @@ pub enum Sessions {
     AllBut(u64),
 }
 
-/// What a user makes of somebody else.
+/// A change to a user's settings for one contact.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ContactChange {
-    /// Calls a friend by another name; only the user sees it. Empty: not any more.
+    /// Sets a private alias for a friend. An empty one clears it.
     Remark(String),
-    /// Whether that one may neither write nor ask for anything.
+    /// Blocks or unblocks the contact. A blocked user can send neither messages nor requests.
     Block(bool),
-    /// Whether he is one of those that matter most.
+    /// Stars or unstars the contact.
     Star(bool),
-    /// What the user sorts him under: all of it, ascending.
+    /// Replaces the contact's tags with this list, in ascending order.
     Tag(Vec<String>),
 }
 
-/// A step to or from a friendship.
+/// An action on a friendship.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FriendStep {
-    /// Asks, with a greeting. Who has been asked by the other accepts by it.
+    /// Sends a friend request with a greeting. If the other user has already sent one, this accepts it.
     Ask(String),
-    /// Accepts what the other has asked for.
+    /// Accepts the other user's request.
     Accept,
-    /// Does not.
+    /// Rejects the other user's request.
     Reject,
-    /// Takes back what was asked for.
+    /// Withdraws the user's own request.
     Withdraw,
     /// Ends the friendship, for both.
     End,
 }
 
-/// What has become of a friendship, as one of the two homes notes it.
+/// A change to a friendship, as one of the two home shards records it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Befriended {
-    /// Whose home this is.
+    /// The user whose home shard this is.
     pub user: UserId,
-    /// The other.
+    /// The other user.
     pub peer: UserId,
-    /// Who of the two has done it.
+    /// The one of the two who acted.
     pub by: UserId,
-    /// What.
+    /// The kind of change.
     pub news: News,
-    /// What came with a request.
+    /// The greeting sent with a request.
     pub greeting: String,
 }

@@ -1,61 +1,61 @@
-//! What a member changes of a conversation for himself.
+//! Commands for per-user conversation settings.
 
 use std::sync::Arc;
 
 use logstore::id::{ConversationId, Ordinal, SeqId, TimeMs, UserId};
 
-/// A change that only its member sees. Repeating it changes nothing.
+/// An idempotent change that is visible only to the member who makes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Personal {
     /// The conversation.
     pub conversation: ConversationId,
     /// The member.
     pub user: UserId,
-    /// What changes.
+    /// The change.
     pub what: PersonalChange,
 }
 
-/// What a member changes for himself.
+/// A change to a member's own settings for a conversation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PersonalChange {
-    /// Where lists show it, and whether it makes itself heard.
+    /// Changes how the conversation is listed and whether it is muted.
     Mark(NewMarks),
-    /// Nothing up to a record is shown any more.
+    /// Hides all records up to a given one.
     Clear {
         /// The last record cleared.
         upto: SeqId,
         /// The conversation's ordinal there, from the index of records: a hint that apply clamps to what is possible.
         ordinal: Ordinal,
     },
-    /// A record is not shown any more.
+    /// Hides one record.
     Hide(SeqId),
-    /// What he has begun to write, and not sent; empty: nothing.
+    /// Sets the member's unsent draft. An empty one clears it.
     Draft(Arc<str>),
 }
 
-/// How a member keeps a conversation.
+/// A member's own settings for a conversation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Marks {
-    /// Lists begin with it.
+    /// Whether it is listed first.
     pub pinned: bool,
-    /// It makes no noise before this time; 0: it does.
+    /// The time until which it is muted. 0 means not muted.
     pub muted_until: TimeMs,
-    /// Put away.
+    /// Whether it is archived.
     pub archived: bool,
-    /// To be shown as unread, whatever the read cursor says; ends when that moves.
+    /// Whether it is shown as unread regardless of the read cursor. Cleared when that cursor moves.
     pub unread: bool,
-    /// Lists leave it out as long as it has had fewer countable messages than this.
+    /// The conversation is omitted from lists while it has had fewer countable messages than this.
     pub hidden_below: Ordinal,
 }
 
 impl Marks {
-    /// Whether lists leave out a conversation that has had so many countable messages.
+    /// Whether lists omit the conversation when its latest ordinal is `head`.
     pub fn hide(&self, head: Ordinal) -> bool {
         head < self.hidden_below
     }
 }
 
-/// Marks that change; `None`: as it was.
+/// An update to the settings. `None` leaves a setting unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NewMarks {
     /// See [`Marks::pinned`].
@@ -71,7 +71,7 @@ pub struct NewMarks {
 }
 
 impl NewMarks {
-    /// The marks after the change, of a conversation that has had so many countable messages.
+    /// Returns `marks` with this update applied. `head` is the conversation's latest ordinal.
     pub fn over(self, marks: Marks, head: Ordinal) -> Marks {
         let hidden_below = |hidden| if hidden { Ordinal(head.0 + 1) } else { Ordinal(0) };
         Marks {

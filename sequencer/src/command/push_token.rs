@@ -1,40 +1,40 @@
-//! Where a user's devices are to be woken.
+//! Commands for the push notification tokens of a user's devices.
 //!
 //! ```text
-//!  the user's home                       the token's place                 the home of who had it
-//!  Register ──TokenClaimed─────────────▶ whose it is ──TokenTaken────────▶ it is his no more
-//!  Drop ──────TokenFreed───────────────▶ nobody's
+//!  the user's home                       the token's shard                 the previous holder's home
+//!  Register ──TokenClaimed─────────────▶ new holder ──TokenTaken─────────▶ token removed
+//!  Drop ──────TokenFreed───────────────▶ no holder
 //! ```
 
 use std::fmt;
 
 use logstore::id::{TimeMs, UserId};
 
-/// A change of a user's push tokens, at his home.
+/// A change to a user's push tokens, applied on their home shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenChange {
-    /// A device says how it is to be woken; what it said before does not hold any more.
+    /// Registers a device's token, replacing its previous one.
     Register {
-        /// Whose it is.
+        /// The device's user.
         user: UserId,
-        /// The session it is signed in by: it is woken as long as that lasts. 0: by none.
+        /// The device's session, or 0 for none. The device is notified for as long as that session lasts.
         session: u64,
         /// Stable per installation.
         device: String,
-        /// What wakes it.
+        /// The push token.
         token: Token,
     },
-    /// A device is not to be woken any more.
+    /// Unregisters a device's token.
     Drop {
-        /// Whose it is.
+        /// The device's user.
         user: UserId,
-        /// Which.
+        /// The token to remove.
         which: TokenOf,
     },
 }
 
 impl TokenChange {
-    /// Whose tokens change.
+    /// The user whose tokens change.
     pub fn user(&self) -> UserId {
         match self {
             TokenChange::Register { user, .. } | TokenChange::Drop { user, .. } => *user,
@@ -42,43 +42,43 @@ impl TokenChange {
     }
 }
 
-/// What wakes a device.
+/// A device's address at a push provider.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Token {
     /// The name of the configured provider.
     pub provider: String,
-    /// What that one calls the device.
+    /// The provider's token for the device.
     pub token: String,
 }
 
-/// The provider alone: the rest is nobody's business.
+/// Shows only the provider, because the token is confidential.
 impl fmt::Debug for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Token").field("provider", &self.provider).finish_non_exhaustive()
     }
 }
 
-/// One of a user's push tokens.
+/// Selects one of a user's push tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenOf {
-    /// That of the device of this name.
+    /// The token of the named device.
     Device(String),
-    /// This one, unless it was registered anew after a time.
+    /// A specific token, unless it was registered again after `upto`.
     Gone {
-        /// Which.
+        /// The token.
         token: Token,
-        /// By the log's time.
+        /// The cutoff, in log time.
         upto: TimeMs,
     },
 }
 
-/// Whose a token is, as its place hears it.
+/// A token's registration, as reported to the token's shard.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct TokenHeld {
-    /// Who has registered it.
+    /// The user who registered it.
     pub user: UserId,
-    /// Which.
+    /// The token.
     pub token: Token,
-    /// When, by the log's time at his home.
+    /// The time of registration, in the log time of the user's home shard.
     pub since: TimeMs,
 }

@@ -1,7 +1,8 @@
-//! Where a shard's log ends by a moment, without applying it: times and numbers of effects are in the entries themselves.
+//! Finds where to cut a shard's log for a point in time. Nothing is applied, since times and effect numbers are in the
+//! entries themselves.
 //!
-//! What always holds: up to the cut nothing is later than the moment, and the next entry is; or no limit on effects is passed, and the next
-//! entry would pass one.
+//! Invariant: no entry up to the cut is later than the target time or exceeds an effect limit, and the next entry does
+//! one or the other.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +12,10 @@ use super::{EntryRun, told};
 use crate::Error;
 use crate::state::{InboxRow, OwnRow, ShardState};
 
-/// Of a target and a source: the last effect that the target may have applied.
+/// For each (target, source) pair of shards, the last effect that the target may have applied.
 pub(super) type Limits = BTreeMap<(ShardId, ShardId), u64>;
 
-/// Where a shard is before its entries.
+/// A shard's position before the entries are scanned.
 pub(super) struct Base {
     shard: ShardId,
     applied: LogIndex,
@@ -22,19 +23,19 @@ pub(super) struct Base {
     inboxes: BTreeMap<ShardId, InboxRow>,
 }
 
-/// Where a shard ends.
+/// The point at which a shard's log is cut.
 pub(super) struct Cut {
     /// Its last entry.
     pub(super) last: LogIndex,
     /// The log time there.
     pub(super) time: TimeMs,
-    /// Whether a limit on effects ends it.
+    /// Whether an effect limit, rather than the time, determined the cut.
     pub(super) is_lower: bool,
     inboxes: BTreeMap<ShardId, InboxRow>,
 }
 
 impl Base {
-    /// What a state says of its log, and of the effects of these shards.
+    /// Takes the log position from `state`, with its inboxes for these shards.
     pub(super) fn of(state: &ShardState, shards: &[ShardId]) -> Base {
         let inboxes = shards.iter().filter_map(|from| Some((*from, state.inbox(*from)?))).collect();
         Base { shard: state.shard(), applied: state.applied(), time: state.time(), inboxes }
@@ -42,14 +43,14 @@ impl Base {
 }
 
 impl Cut {
-    /// The last effect of a shard, in its life of this number, that was applied by then.
+    /// The last effect from this incarnation of shard `from` that was applied at the cut.
     pub(super) fn applied_of(&self, from: ShardId, incarnation: u64) -> u64 {
         let row = self.inboxes.get(&from).copied().unwrap_or_default();
         if row.incarnation == incarnation { row.last } else { 0 }
     }
 }
 
-/// The cut of a shard at a moment.
+/// Finds a shard's cut for the time `at`.
 pub(super) fn cut<E: From<Error>>(base: Base, at: TimeMs, limits: &Limits, entries: EntryRun<'_, E>) -> Result<Cut, E> {
     let Base { shard, applied, time, inboxes } = base;
     let mut cut = Cut { last: applied, time, is_lower: false, inboxes };
@@ -78,7 +79,7 @@ pub(super) fn cut<E: From<Error>>(base: Base, at: TimeMs, limits: &Limits, entri
     Ok(cut)
 }
 
-/// The rows that an entry changes. What apply would refuse changes none.
+/// The inbox rows that an entry changes. Effects that apply would refuse change nothing.
 fn inboxes_after(known: &BTreeMap<ShardId, InboxRow>, told: &told::Told) -> BTreeMap<ShardId, InboxRow> {
     let mut changed = BTreeMap::<ShardId, InboxRow>::new();
     for effects in &told.effects {

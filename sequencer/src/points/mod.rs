@@ -1,18 +1,21 @@
-//! Shards brought from a save to a later moment of their logs, before a node starts on them.
+//! Point-in-time restore: replays shards from a backup up to a target time, before a node starts on them.
 //!
 //! ```text
-//!   shard 1   save ---- entries ----|--- - -        every entry whose log time is not after the moment is applied,
-//!   shard 2   save -------- entries |-- - -         none that is later; then a Seal
-//!   shard 3   save -- entries ------|---- - -
-//!                                   moment
+//!   shard 1   backup ---- entries ----|--- - -        every entry with a log time up to the target is applied,
+//!   shard 2   backup -------- entries |-- - -         and no later one; then a Seal
+//!   shard 3   backup -- entries ------|---- - -
+//!                                     target time
 //! ```
 //!
-//! What always holds: entries are applied by the same `apply` as on a node, so ids, seq_ids and times are those that were given out. The
-//! moment is *causal*, whatever each log's clock said:
-//! - an effect that a target has not applied by then is still in the outbox it comes from, though the acknowledgement may be in that
-//!   shard's log already: such acknowledgements count only as far as the target has come (`told`). To deliver an effect twice changes nothing;
-//! - no shard has applied an effect that its source has not emitted by then: where times contradict the order of things (a clock was set
-//!   back), the target ends before the entry that did (`cut`), and what comes out says so.
+//! Invariants: entries go through the same `apply` as on a node, so ids, seq_ids and times are the original ones. The
+//! result is *causally consistent*, whatever each log's clock showed:
+//!
+//! - An effect that its target has not applied by the cut is still in the source's outbox, even if the source's log
+//!   already has the acknowledgement. Acknowledgements are clamped to the target's progress (`told`). Delivering an
+//!   effect twice is harmless.
+//! - No shard has applied an effect that its source has not emitted by the cut. Where timestamps contradict causality
+//!   (a clock was set back), the target is cut before the entry that applied the effect (`cut`), and the result reports
+//!   this.
 
 mod cut;
 mod told;
@@ -30,33 +33,36 @@ use crate::shard::ReplayedShard;
 use crate::state::ShardState;
 use cut::{Base, Cut, Limits};
 
-/// A shard is cut lower only where clocks were set back; a chain of so many is no clock.
+/// Limit on the rounds of lowering cuts. A cut is lowered only where a clock was set back, and clocks cannot explain a
+/// chain this long.
 const ROUNDS_MAX: usize = 64;
 
-/// The entries of a shard above its base, in order, one after the other.
+/// An iterator over a shard's consecutive entries above its base.
 pub type EntryRun<'a, E> = Box<dyn Iterator<Item = std::result::Result<Entry, E>> + 'a>;
 
-/// A shard at its moment.
+/// The point that a restored shard has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reached {
-    /// Its Seal, where its log goes on.
+    /// Its final `Seal`, after which its log continues.
     pub planted: Planted,
-    /// The last entry of its log that it has seen.
+    /// The last entry of the original log that it applied.
     pub upto: LogIndex,
     /// The log time there.
     pub time: TimeMs,
-    /// Whether it ends before the moment, because an effect that it applied next had not been emitted by then.
+    /// Whether it was cut before the target time, because its next entry applied an effect that had not been emitted by
+    /// then.
     pub is_cut_lower: bool,
 }
 
-/// What was put into outboxes by the moment: of each shard, in which life, and for each target the number of the last effect.
+/// The effects that a shard had emitted at its cut: its incarnation, and the number of the last effect for each target.
 struct Emitted {
     incarnation: u64,
     last: BTreeMap<ShardId, u64>,
 }
 
-/// Brings shards, whose segments lie on `disk` as `bases` list them, to the moment `at`: they hold everything of their logs whose time is
-/// not after it. `entries` gives those of a shard from the first above its base on; it is asked more than once.
+/// Replays shards up to the time `at`, so that they hold everything in their logs that is not later. `bases` lists
+/// their segments on `disk`. `entries` returns a shard's entries, starting with the first above its base, and is called
+/// more than once.
 pub fn replay_to<'a, E: From<Error>>(
     disk: &Arc<dyn Disk>,
     bases: &[Manifest],
@@ -81,7 +87,7 @@ pub fn replay_to<'a, E: From<Error>>(
     Err(Error::Rows { shard: bases[0].shard(), what }.into())
 }
 
-/// Lays the bases down anew and looks where each shard ends.
+/// Resets each shard to its base manifest and finds its cut.
 fn cuts<'a, E: From<Error>>(
     disk: &Arc<dyn Disk>,
     bases: &[Manifest],
@@ -125,7 +131,7 @@ fn emitted<'s>(state: &ShardState, to: impl Iterator<Item = &'s ShardId>) -> Emi
     Emitted { incarnation: state.incarnation(), last }
 }
 
-/// Finds shards that have applied what was not emitted; states whether there are any.
+/// Adds a limit for each shard that has applied an effect that was not emitted. Returns whether there was any.
 fn lower(limits: &mut Limits, cuts: &BTreeMap<ShardId, Cut>, emitted: &BTreeMap<ShardId, Emitted>) -> bool {
     let mut is_any = false;
     for (target, cut) in cuts {

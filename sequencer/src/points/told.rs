@@ -1,4 +1,4 @@
-//! What an entry tells of times and effects, and an entry whose acknowledgements count only so far.
+//! Extracts an entry's time and effect numbers, and clamps its effect acknowledgements.
 
 use logstore::id::{ShardId, TimeMs};
 use logstore::{Entry, EntryKind};
@@ -7,11 +7,11 @@ use crate::Command;
 use crate::codec::{self, View};
 use crate::command::Batch;
 
-/// What an entry of commands tells.
+/// The time and effects in an entry of commands.
 pub(super) struct Told {
     /// The proposer's time.
     pub(super) time: TimeMs,
-    /// Effects that came with it.
+    /// The incoming effects in the entry.
     pub(super) effects: Vec<Effects>,
 }
 
@@ -24,7 +24,7 @@ pub(super) struct Effects {
     pub(super) count: u64,
 }
 
-/// What an entry tells; nothing, if it carries no commands or apply would take it for malformed.
+/// Extracts an entry's time and effects. `None` if it carries no commands, or if apply would reject it as malformed.
 pub(super) fn told(entry: &Entry) -> Option<Told> {
     let batch = codec::check(&entry.payload).ok().filter(|_| entry.kind == EntryKind::Normal)?;
     let time = batch.time;
@@ -37,7 +37,8 @@ pub(super) fn told(entry: &Entry) -> Option<Told> {
     Some(Told { time, effects: effects.collect() })
 }
 
-/// The entry, acknowledging no effect that its target has not applied: `applied_by` says up to which one, of which life, that is.
+/// Returns the entry with its acknowledgements clamped to the effects that their targets have applied. `applied_by`
+/// gives the last such effect for a target and incarnation.
 pub(super) fn with_acknowledgements_upto(entry: Entry, applied_by: &impl Fn(ShardId, u64) -> u64) -> Entry {
     if entry.kind != EntryKind::Normal || !is_any_ahead(&entry, applied_by) {
         return entry;
@@ -48,7 +49,7 @@ pub(super) fn with_acknowledgements_upto(entry: Entry, applied_by: &impl Fn(Shar
             *upto = (*upto).min(applied_by(*to, *incarnation));
         }
     }
-    // Every number has its place and its size: bodies stay where records say they are.
+    // The fields have fixed sizes, so re-encoding leaves the bodies at the offsets that records refer to.
     Entry { payload: Batch { time, commands }.encode(), ..entry }
 }
 

@@ -1,6 +1,6 @@
-//! Up to where a replica's sealed segments reach, as Raft knows that place: what a restart begins from.
+//! The Raft position up to which a replica's segments reach. A restart begins from it.
 //!
-//! What always holds: decoding never panics and checks every length before it takes memory.
+//! Invariants: decoding never panics, and checks each length before allocating.
 //!
 //! ```text
 //! checkpoint  0   1        9        17           18        26        34
@@ -10,8 +10,8 @@
 //!             +---+--------+--------+------------+---------+---------+------------------+
 //! ```
 //!
-//! Flag 1: there was a membership. Flag 2: the segments came from another replica, so that the journal may end below them.
-//! Numbers are little-endian; indexes count from 1, as everywhere in our log.
+//! Flag 1: a membership is present. Flag 2: the segments came from another replica, so the journal may end below them.
+//! Numbers are little-endian. Indexes start at 1, as everywhere in Skein's log.
 
 use bytes::{Buf, BufMut};
 use logstore::id::{LogId, LogIndex, NodeId, Term};
@@ -20,7 +20,7 @@ use openraft::alias::StoredMembershipOf;
 use crate::raft::membership::{decode_membership, encode_membership};
 use crate::raft::types::{RaftLogId, TypeConfig, log_id_of, raft_log_id_of};
 
-/// Who votes, and the entry that said so.
+/// A Raft membership, with the entry that set it.
 pub(crate) type Membership = StoredMembershipOf<TypeConfig>;
 
 const VERSION: u8 = 1;
@@ -28,17 +28,17 @@ const HAS_MEMBERSHIP: u8 = 1;
 const IS_INSTALLED: u8 = 2;
 const FLAGS_AT: usize = 17;
 
-/// The place of a `Seal` in the log, and the membership there.
+/// The log position of a `Seal`, and the membership at that position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
     /// The entry of the `Seal`.
     pub(crate) sealed: RaftLogId,
-    /// In force at that entry.
+    /// The membership in force at that entry.
     pub(crate) membership: Membership,
 }
 
 impl Checkpoint {
-    /// The bytes drawn above.
+    /// Encodes the checkpoint in the layout shown in the module header.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = vec![VERSION];
         put_log_id(&mut out, &self.sealed);
@@ -53,7 +53,7 @@ impl Checkpoint {
         out
     }
 
-    /// The same of segments that came from another replica.
+    /// Encodes the checkpoint, flagged as installed from another replica.
     pub(crate) fn encode_installed(&self) -> Vec<u8> {
         let mut out = self.encode();
         out[FLAGS_AT] |= IS_INSTALLED;

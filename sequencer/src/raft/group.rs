@@ -1,4 +1,4 @@
-//! One shard's Raft group on this node: how it is configured, started, waited for and stopped.
+//! One shard's Raft group on this node: configuration, startup, status and shutdown.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,15 +32,17 @@ use crate::{Error, Result};
 /// openraft's handle.
 pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
-/// How long a leader leads without hearing from a quorum, and a follower keeps from voting.
+/// The leader lease: how long a leader continues without hearing from a quorum, and how long a follower refuses to
+/// vote.
 pub(crate) const LEASE_MS: u64 = 600;
-/// The same.
+/// `LEASE_MS` as a duration.
 pub(super) const LEASE: Duration = Duration::from_millis(LEASE_MS);
-/// An heir has answered no longer ago: two beats and a half.
+/// A successor (heir) must have responded within this time: two and a half heartbeats.
 const HEIR_SILENT_MAX: Duration = Duration::from_millis(500);
-/// An heir is to have what it lacks before half a second has passed: some more than are on their way under load.
+/// Maximum entries that a successor may lack, so that it catches up within half a second. Slightly more than are in
+/// flight under load.
 const HEIR_LACKS_MAX: u64 = 16;
-/// How often a group is looked at while it starts: openraft's metrics have no event for "applied in this term".
+/// Polling interval during startup. openraft's metrics have no event for "applied in this term".
 const START_POLL: Duration = Duration::from_millis(1);
 /// A start that makes no progress for so long has failed.
 const START_STALL_MS: u64 = 60_000;
@@ -52,39 +54,39 @@ pub(crate) struct Group {
     node: NodeId,
     raft: Raft,
     server: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
-    /// When a leader was last heard.
+    /// When this replica last heard from a leader.
     heard: Arc<Mutex<Instant>>,
-    /// None: from the beginning.
+    /// When this replica may start voting. `None` means immediately.
     votes_from: Option<Instant>,
-    /// Who of the others is behind.
+    /// Tracks lagging replicas.
     behind: Arc<Behind>,
-    /// Takes segments of whoever leads.
+    /// Receives segments from the leader.
     receiving: Receiving,
-    /// What the others have acknowledged.
+    /// The acknowledgements received from the other replicas.
     memory: Arc<Memory>,
-    /// What this replica lacks of what it had acknowledged itself.
+    /// Entries that this replica acknowledged and has since lost.
     owed: Arc<Owed>,
-    /// Commands that wait to be in an entry.
+    /// Number of commands waiting to be put in an entry.
     queued: Arc<AtomicUsize>,
 }
 
-/// A group's figures.
+/// A snapshot of a group's status.
 pub(crate) struct GroupStatus {
     pub(crate) leading: bool,
     pub(crate) term: u64,
     pub(crate) last_index: LogIndex,
 }
 
-/// How another replica follows this one, which leads.
+/// A follower's replication status, as its leader sees it.
 pub(super) struct Standing {
-    /// Since it has answered.
+    /// Time since its last response.
     pub(super) silent: Duration,
     /// Entries that it has not acknowledged.
     pub(super) lacks: u64,
 }
 
 impl Standing {
-    /// `None` if this node does not lead, or that one never answered.
+    /// `None` if this node is not the leader, or the follower has never responded.
     pub(super) fn of(metrics: &RaftMetrics<TypeConfig>, node: NodeId) -> Option<Standing> {
         let answered = (*metrics.heartbeat.as_ref()?.get(&node.0)?)?;
         let has = metrics.replication.as_ref()?.get(&node.0)?.as_ref().map_or(0, |id| id.index + 1);
@@ -94,9 +96,10 @@ impl Standing {
 }
 
 impl Group {
-    /// Replays what is committed and starts Raft. The group neither leads nor follows yet: the ticker elects.
+    /// Replays committed entries and starts Raft. The replica is neither leader nor follower yet: the ticker starts
+    /// elections.
     ///
-    /// The core's state is as of `checkpoint`: what is replayed is above it.
+    /// The core's state must be as of `checkpoint`. Entries above that are replayed.
     pub(crate) async fn start(
         node: NodeId,
         journal: Journal,
@@ -121,7 +124,8 @@ impl Group {
         Ok(Group { shard, node, server, raft, heard, votes_from, behind, receiving, memory, owed, queued })
     }
 
-    /// Makes these nodes its voters, unless the group has members already. All of a new group may do that, with the same voters.
+    /// Initializes the group with these voters, unless it already has members. Every node of a new group may call this,
+    /// with the same voters.
     pub(crate) async fn initialize(&self, voters: &[NodeId]) -> Result<()> {
         if self.raft.is_initialized().await.map_err(|e| failed(self.shard, &e))? {
             return Ok(());
@@ -133,8 +137,8 @@ impl Group {
         }
     }
 
-    /// Waits until this replica has applied an entry of the term of who leads, hence everything committed before; a group's only voter
-    /// leads it.
+    /// Waits until this replica has applied an entry of the current leader's term, and hence everything committed
+    /// before it. A group's only voter is its leader.
     pub(crate) async fn recovered(&self) -> Result<()> {
         let mut seen = (None, 0);
         loop {
@@ -144,7 +148,7 @@ impl Group {
                 return Ok(());
             }
             seen = progress(seen, metrics.last_applied.map(|id| id.index));
-            // Alone it depends on nobody; among others it waits for them as long as it takes.
+            // A sole voter depends on nobody, so a stall is a failure. With peers, wait for them indefinitely.
             if seen.1 > START_STALL_MS && self.is_only_voter() {
                 return Err(Error::Timeout { shard: self.shard, what: "recover", ms: START_STALL_MS });
             }
@@ -157,8 +161,8 @@ impl Group {
         has_recovered(&self.metrics()) && !self.owes()
     }
 
-    /// Up to where everything is committed that anybody was told of by now, as far as a quorum confirms that nobody else leads; `None` if
-    /// this node does not lead, or has not led for long enough to know.
+    /// Returns the read index, which covers everything acknowledged so far, once a quorum confirms this node's
+    /// leadership. `None` if this node is not the leader, or has not led for long enough to know the index.
     pub(crate) async fn read_index(&self) -> Option<LogIndex> {
         let linearizer = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?;
         Some(index_of(linearizer.read_log_id().index()))
@@ -170,7 +174,7 @@ impl Group {
         (server.state == ServerState::Leader).then_some(server.vote.leader_id.term)
     }
 
-    /// Who leads, as far as is known here.
+    /// The leader, as far as this node knows.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         self.server.borrow_watched().current_leader.map(NodeId)
     }
@@ -192,7 +196,7 @@ impl Group {
         self.server.borrow_watched().membership_config.membership().voter_ids().any(|id| id == self.node.0)
     }
 
-    /// Who votes in the group.
+    /// The group's voters.
     pub(crate) fn voters(&self) -> SmallVec<[NodeId; 5]> {
         self.server.borrow_watched().membership_config.membership().voter_ids().map(NodeId).collect()
     }
@@ -207,7 +211,7 @@ impl Group {
         self.server.borrow_watched().membership_config.membership().nodes().nth(1).is_some()
     }
 
-    /// Above which entry some other replica lacks the log, as far as this node leads and knows.
+    /// The lowest index above which another replica still needs entries. `None` unless this node leads other replicas.
     pub(crate) fn lacked_above(&self) -> Option<LogIndex> {
         let replication = self.metrics().replication?;
         let others = replication.into_iter().filter(|(node, _)| *node != self.node.0);
@@ -215,27 +219,27 @@ impl Group {
         others.map(|(node, matching)| self.behind.needs_above(NodeId(node), last(matching))).min()
     }
 
-    /// What another replica has acknowledged to this one.
+    /// The acknowledgements that this replica has received from another.
     pub(crate) fn acknowledged_by(&self, node: NodeId) -> Acknowledged {
         self.memory.of(node)
     }
 
-    /// Where its proposer counts the commands that wait to be in an entry.
+    /// The proposer's count of commands waiting to be put in an entry.
     pub(crate) fn queued(&self) -> &Arc<AtomicUsize> {
         &self.queued
     }
 
-    /// The way of segments from whoever leads.
+    /// The handle that receives segments from the leader.
     pub(super) fn receiving(&self) -> &Receiving {
         &self.receiving
     }
 
-    /// When what a majority has answered last was sent, while this node leads.
+    /// On the leader, the send time of the last request that a majority acknowledged.
     pub(crate) fn majority_answered(&self) -> Option<Instant> {
         self.raft.metrics().borrow_watched().last_quorum_acked.map(|at| *at)
     }
 
-    /// Who could lead instead of this node, which does: they have answered just now, and have all entries, or nearly.
+    /// The followers that could take over from this leader: they responded recently and have all or nearly all entries.
     pub(crate) fn heirs(&self) -> SmallVec<[NodeId; 5]> {
         let metrics = self.metrics();
         let is_ready = |stands: Standing| stands.silent < HEIR_SILENT_MAX && stands.lacks <= HEIR_LACKS_MAX;
@@ -243,33 +247,34 @@ impl Group {
         metrics.membership_config.membership().voter_ids().map(NodeId).filter(is_heir).collect()
     }
 
-    /// Whether this replica lacks what it had acknowledged: then it follows, and does not vote.
+    /// Whether this replica has lost acknowledged entries. If so, it follows but does not vote.
     pub(crate) fn owes(&self) -> bool {
         self.owed.now().is_some()
     }
 
-    /// When a leader was last heard here.
+    /// When this replica last heard from a leader.
     pub(crate) fn heard(&self) -> Instant {
         *self.heard.lock()
     }
 
-    /// When this replica was last known to be where the shard is: it heard who leads, or leads and had the answer of a majority.
+    /// When this replica was last known to be current: it heard from the leader, or is the leader and heard from a
+    /// majority.
     pub(crate) fn in_touch(&self) -> Instant {
         let (heard, answered) = (self.heard(), self.leading_term().and_then(|_| self.majority_answered()));
         answered.map_or(heard, |answered| answered.max(heard))
     }
 
-    /// A leader is heard.
+    /// Records contact with a leader.
     pub(super) fn heard_now(&self) {
         *self.heard.lock() = Instant::now_here();
     }
 
-    /// From when on this replica votes; `None` if it always did.
+    /// When this replica may start voting. `None` if it could from the start.
     pub(super) fn votes_from(&self) -> Option<Instant> {
         self.votes_from
     }
 
-    /// What openraft says of it, without asking.
+    /// The watch channel of openraft's server metrics, which is read without a call into Raft.
     pub(super) fn server(&self) -> &WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>> {
         &self.server
     }
@@ -284,7 +289,7 @@ impl Group {
         self.shard
     }
 
-    /// Figures for people.
+    /// The group's status, for display.
     pub(crate) fn status(&self) -> GroupStatus {
         let metrics = self.metrics();
         GroupStatus {
@@ -294,10 +299,10 @@ impl Group {
         }
     }
 
-    /// Entries up to `checkpoint` are held by published segments: those up to `upto` need not stay in the journal.
+    /// Lets the journal drop entries up to `upto`. Published segments must already hold them.
     pub(crate) async fn purge(&self, upto: LogIndex) -> Result<()> {
         self.behind.lets_go(upto);
-        // Without a snapshot openraft purges nothing, and says Ok.
+        // Without a snapshot, openraft purges nothing but still returns `Ok`.
         self.raft.trigger().snapshot().await.map_err(|e| failed(self.shard, &e))?;
         match upto.0.checked_sub(1) {
             Some(upto) => self.raft.trigger().purge_log(upto).await.map_err(|e| failed(self.shard, &e)),
@@ -312,7 +317,7 @@ impl Group {
         }
     }
 
-    /// All that openraft says of it.
+    /// A copy of openraft's full metrics.
     pub(super) fn metrics(&self) -> RaftMetrics<TypeConfig> {
         self.raft.metrics().borrow_watched().clone()
     }
@@ -322,22 +327,25 @@ impl Group {
 fn config() -> Config {
     Config {
         cluster_name: "skein".to_string(),
-        // The node's ticker beats and elects for all groups: ticks of 64 groups cost 11-16 % of a core.
+        // The node's ticker drives heartbeats and elections for all groups. Separate ticks for 64 groups cost 11-16 %
+        // of a core.
         enable_tick: false,
         election_timeout_min: 500,
         election_timeout_max: LEASE_MS,
-        // Who comes back with less is sent it again, and does not vote before it has it (`owed`).
+        // A replica that returns with a shorter log is sent the entries again, and does not vote until it has them
+        // (`owed`).
         allow_log_reversion: Some(true),
-        // With ticks off, only the time limit of one heartbeat call.
+        // With ticks off, this is only the timeout of one heartbeat call.
         heartbeat_interval: 400,
         enable_pre_vote: Some(true),
         // A leader that lost its unsynced tail must not go on in the same term: it would reuse log ids.
         enable_leader_restore: Some(false),
-        // Snapshots are manifests, and there is a newer one after each Seal without openraft's doing. It sends one exactly when the journal
-        // has let go of the follower's next entry, or is about to; what the journal lets go of is said by `Group::purge` alone.
+        // Snapshots are manifests, and each `Seal` produces a new one without involving openraft. openraft sends one
+        // exactly when the follower's next entry has been purged or is about to be. Only `Group::purge` decides what is
+        // purged.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX / 2,
-        // A learner counts as caught up within so many entries; nothing else comes of it in this version.
+        // A learner within this many entries counts as caught up. The setting has no other effect in this version.
         replication_lag_threshold: u64::MAX / 2,
         // Entries are batches of up to 64 KiB; the reader bounds a request in bytes as well.
         max_payload_entries: 64,
@@ -352,12 +360,12 @@ fn has_recovered(metrics: &RaftMetrics<TypeConfig>) -> bool {
     metrics.current_leader.is_some() && applied_in == Some(metrics.current_term)
 }
 
-/// Counts polls since the applied index last moved.
+/// Tracks the applied index and the milliseconds of polling since it last moved.
 fn progress(seen: (Option<u64>, u64), applied: Option<u64>) -> (Option<u64>, u64) {
     if seen.0 == applied { (applied, seen.1 + START_POLL.as_millis() as u64) } else { (applied, 0) }
 }
 
-/// The leader of a term, as writes are fenced by it.
+/// The leader id of a term, used to fence writes.
 pub(crate) fn leader_of(term: u64) -> RaftLeader {
     RaftLeader::from(term)
 }

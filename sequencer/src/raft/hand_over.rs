@@ -1,7 +1,7 @@
-//! The lead of a group moves to a node that is chosen.
+//! Leadership transfer to a chosen node.
 //!
-//! What always holds: nothing is begun with a node that could not take it, because a leader that gives its lead to nobody leaves the
-//! shard without one for a second.
+//! Invariant: no transfer is started to a node that could not take over, because a failed transfer leaves the shard
+//! without a leader for a second.
 
 use std::time::Duration;
 
@@ -11,15 +11,15 @@ use openraft::async_runtime::watch::WatchReceiver;
 use crate::raft::group::{Group, LEASE, Standing};
 use crate::runtime;
 
-/// Entries that may still be on their way: whoever takes the lead waits for them.
+/// Maximum entries that the target may lack. It waits for them before taking over.
 const BEHIND_MAX: u64 = 64;
-/// An election takes some milliseconds; one that goes wrong is over by then, too.
+/// Transfer timeout. An election takes a few milliseconds, and even a failed one is over by then.
 const LIMIT: Duration = Duration::from_secs(3);
-/// Who is asked by a node that is about to go has so long: there may be another one, and little time.
+/// Timeout per candidate during shutdown. It is short because time is limited and there may be another candidate.
 const SOON: Duration = Duration::from_millis(250);
 
 impl Group {
-    /// Returns when the other node leads; otherwise says why it does not.
+    /// Transfers leadership and waits until `to` leads. On failure, returns the reason.
     pub(crate) async fn hand_over(&self, to: NodeId) -> Result<(), String> {
         if let Some(why) = self.obstacle(to) {
             return Err(why);
@@ -29,23 +29,24 @@ impl Group {
         led.ok_or_else(|| format!("node {to} has not taken the lead within {LIMIT:?}"))
     }
 
-    /// Has any other node lead, if this one does and is about to go: nobody has to notice then that it is gone. Returns at once if no other can.
+    /// Transfers leadership to any suitable node before shutdown, so that peers need not detect the leader's absence.
+    /// Returns at once if there is none.
     pub(crate) async fn give_away(&self) {
         let heirs = self.heirs();
-        // Another one is first for each shard: what this node led is not all led by one of them.
+        // Each shard starts with a different successor, so that this node's shards do not all move to one peer.
         let first = usize::from(self.shard().0) % heirs.len().max(1);
         for heir in heirs.iter().cycle().skip(first).take(heirs.len()) {
             if self.leading_term().is_none() {
                 return;
             }
-            // One that went itself a moment ago does not take it.
+            // A node that has just shut down itself does not take over.
             if let Some(Err(why)) = runtime::within(SOON, self.hand_over(*heir)).await {
                 tracing::info!(shard = self.shard().0, %why, "the lead is not taken");
             }
         }
     }
 
-    /// What keeps a node from leading, as far as the leader here knows.
+    /// The reason why `to` cannot take over, as far as this leader knows.
     fn obstacle(&self, to: NodeId) -> Option<String> {
         let metrics = self.metrics();
         if metrics.replication.is_none() {
@@ -66,7 +67,7 @@ impl Group {
         let mut server = self.server().clone();
         while self.leader() != Some(node) {
             if server.changed().await.is_err() {
-                // Raft has stopped: nobody is heard of any more.
+                // Raft has stopped, so no leader will be reported any more.
                 std::future::pending::<()>().await;
             }
         }

@@ -1,7 +1,9 @@
-//! Each voter of a group is at home in its part of the shards: it leads them when nothing speaks against it.
+//! Preferred leaders. Each voter is the preferred leader (the "home") of its share of the shards, and leads them when
+//! it can.
 //!
-//! What always holds: a lead goes home by itself only if its home was away when it was taken; whoever was asked to lead keeps the lead for as
-//! long as its home stays, because somebody wanted it so.
+//! Invariant: leadership returns to the preferred leader automatically only if that node has been away. A node that
+//! received leadership by request keeps it for as long as the preferred leader stays up, because the transfer was
+//! deliberate.
 
 use std::time::Duration;
 
@@ -9,15 +11,16 @@ use logstore::id::{NodeId, ShardId};
 
 use crate::runtime::Instant;
 
-/// A home that has come back has to be there for so long first: one that comes and goes would take the lead with it each time.
+/// How long a returning preferred leader must stay ready first. Otherwise a flapping node would take the leadership
+/// each time.
 const STAYS: Duration = Duration::from_secs(5);
 
-/// Whose shard it is, of its voters in ascending order.
+/// The shard's preferred leader. `voters` must be in ascending order.
 pub(super) fn home(voters: &[NodeId], shard: ShardId) -> Option<NodeId> {
     voters.get(usize::from(shard.0) % voters.len().max(1)).copied()
 }
 
-/// What a leader knows of its shard's home, which is another node.
+/// A leader's view of the shard's preferred leader, when that is another node.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Home {
     was_away: bool,
@@ -25,12 +28,13 @@ pub(super) struct Home {
 }
 
 impl Home {
-    /// Of a leader that has just begun: by itself, because nobody led, or because it was asked to.
+    /// Initial state for a new leader. `by_itself` is true if it was elected because there was no leader, and false
+    /// after a transfer.
     pub(super) fn seen(by_itself: bool) -> Home {
         Home { was_away: by_itself, ready_since: None }
     }
 
-    /// Looks again whether the home could lead; whether the lead goes there now.
+    /// Records whether the preferred leader is ready. Returns whether to transfer leadership to it now.
     pub(super) fn note(&mut self, is_ready: bool, now: Instant) -> bool {
         if !is_ready {
             *self = Home::seen(true);

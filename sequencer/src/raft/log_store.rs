@@ -1,7 +1,7 @@
-//! openraft's log storage over the journal that all shards of a node share.
+//! openraft's log storage, implemented on the journal that all shards of a node share.
 //!
-//! What always holds: an entry is readable when `append` returns and durable when its callback fires; a vote,
-//! a truncation and a purge are durable when awaited; nothing here blocks an async worker.
+//! Invariants: an entry is readable when `append` returns and durable when its callback fires. A vote, truncation or
+//! purge is durable once awaited. Nothing here blocks an async worker.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -25,7 +25,7 @@ use crate::raft::types::{
 use crate::runtime;
 use crate::shard::core::ShardCore;
 
-/// Most bytes of entries read at once: what one request to a follower carries.
+/// Maximum bytes of entries per read, and hence per request to a follower.
 const READ_BYTES_MAX: usize = 1 << 20;
 
 /// One shard's log. A cheap handle: readers are clones.
@@ -44,12 +44,13 @@ impl LogStore {
         LogStore { journal, core, owed }
     }
 
-    /// What it lacks of what was acknowledged.
+    /// Acknowledged entries that this log has lost.
     pub(crate) fn owed(&self) -> &Arc<Owed> {
         &self.owed
     }
 
-    /// Ends where segments do, or above. A crash may have come between segments of another replica and what the journal was to hear of them.
+    /// Ensures that the log ends at or above the checkpoint. A crash may have occurred after segments from another
+    /// replica were installed but before the journal recorded that.
     pub(crate) async fn meets(&self, checkpoint: &Checkpoint) -> io::Result<()> {
         let (sealed, last) = (log_id_of(&checkpoint.sealed), self.journal.last_index(self.shard()));
         if last >= sealed.index {
@@ -67,7 +68,7 @@ impl LogStore {
         durable(|done| start(&self.journal, self.shard(), done)).await
     }
 
-    /// What of `range` the log holds.
+    /// Clips `range` to the entries that the log holds.
     fn clip(&self, range: impl RangeBounds<u64>) -> Range<LogIndex> {
         let log = self.journal.shard_log(self.shard());
         let Some((first, last)) = log.first.zip(log.last) else { return LogIndex(1)..LogIndex(1) };
@@ -87,14 +88,14 @@ impl LogStore {
         runtime::blocking(move || journal.read(shard, range, bytes_max)).await?.map_err(io::Error::other)
     }
 
-    /// The whole of `range`, read piece by piece as it is consumed.
+    /// Streams all of `range`, reading it in batches on demand.
     fn stream(&self, range: Range<LogIndex>) -> impl Stream<Item = io::Result<RaftEntry>> + Send + use<> {
         let walk = Walk { log: self.clone(), rest: range, read: VecDeque::new() };
         stream::unfold(walk, async |mut walk| walk.next().await.map(|item| (item, walk)))
     }
 }
 
-/// A walk over entries: what has been read, and what has not.
+/// The state of an entry stream: buffered entries and the unread range.
 struct Walk {
     log: LogStore,
     rest: Range<LogIndex>,
@@ -141,7 +142,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         entries.into_iter().map(raft_entry).collect()
     }
 
-    /// The way to apply: what is in memory is handed over without waiting.
+    /// Feeds apply. Entries in memory are returned without waiting.
     async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -175,7 +176,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.durable(|journal, shard, done| journal.save_vote(shard, vote, done)).await
     }
 
-    /// Lazy: a committed id that is too old only makes a restart wait for its election to know more.
+    /// Saved lazily. A stale committed id only means that a restart learns the rest after its election.
     async fn save_committed(&mut self, committed: Option<RaftLogId>) -> io::Result<()> {
         self.journal.save_committed(self.shard(), committed.as_ref().map(log_id_of));
         Ok(())
@@ -218,7 +219,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 }
 
-/// Starts something of a journal's, and waits until it is durable.
+/// Starts a journal operation and waits until it is durable.
 pub(super) async fn durable(start: impl FnOnce(Completion)) -> io::Result<()> {
     let (done, wait) = oneshot::channel();
     start(Box::new(move |result| drop(done.send(result))));
@@ -231,7 +232,7 @@ fn clamp(committed: Option<LogId>, last: Option<LogId>) -> Option<LogId> {
     Some(if committed.index <= last.index { committed } else { last })
 }
 
-/// A range of openraft's indexes in ours: from inclusive, to exclusive.
+/// Converts a range of openraft indexes to a half-open range of log indexes.
 fn ours(range: impl RangeBounds<u64>) -> (LogIndex, LogIndex) {
     let from = match range.start_bound() {
         Bound::Included(i) => index_of(*i),

@@ -1,6 +1,6 @@
-//! The bytes of a vote and of a membership entry, as the journal keeps them.
+//! Encoding of votes and membership entries in the journal.
 //!
-//! What always holds: decoding never panics and checks every length before it takes memory.
+//! Invariants: decoding never panics, and checks each length before allocating.
 //!
 //! ```text
 //! vote        0   1       2         10        18
@@ -23,7 +23,7 @@
 //!             +---+----------+---------+---------------------------------+--------------------------------------+
 //! ```
 //!
-//! Two configs are a joint one. A node in no config is a learner. Ids ascend.
+//! Two configs form a joint configuration. A node in no config is a learner. Ids are in ascending order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -68,12 +68,12 @@ pub(crate) fn decode_vote(mut bytes: &[u8]) -> Option<RaftVote> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeptVote {
     pub(crate) vote: RaftVote,
-    /// What the replica has to have again before it gives another one.
+    /// The position that the replica must recover before it votes again.
     pub(crate) owed: Option<Acknowledged>,
 }
 
 impl KeptVote {
-    /// The bytes drawn above.
+    /// Encodes the vote in the layout shown in the module header.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = encode_vote(&self.vote).to_vec();
         if let Some(Acknowledged { term, last }) = self.owed {
@@ -83,7 +83,7 @@ impl KeptVote {
         Bytes::from(out)
     }
 
-    /// `None` if the bytes are no kept vote.
+    /// `None` if the bytes are not a valid stored vote.
     pub(crate) fn decode(bytes: &[u8]) -> Option<KeptVote> {
         let (vote, mut owed) = bytes.split_at_checked(VOTE_BYTES)?;
         let vote = decode_vote(vote)?;

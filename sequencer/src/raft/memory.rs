@@ -1,44 +1,46 @@
-//! What the others have acknowledged to this node, so that one which comes back with less is told, and owes it ([`super::owed`]).
+//! Remembers what each peer has acknowledged to this node, so that a peer that restarts with less can be told what it
+//! has lost ([`super::owed`]).
 //!
-//! What always holds: of a term the last entry counts that its leader was told of: it never takes one back, and whoever follows a later term may
-//! have truncated. Memories last as long as the process that has them.
+//! Invariants: within a term, the last entry acknowledged to its leader counts, because a replica never withdraws one
+//! in that term. A replica that follows a later term may have truncated. This state lasts only as long as the process.
 
 use std::collections::BTreeMap;
 
 use logstore::id::{LogIndex, NodeId, Term};
 use parking_lot::Mutex;
 
-/// The newest term in which a replica acknowledged anything, and its last entry that the leader of that term was told of.
+/// The latest term in which a replica acknowledged anything, and the last entry that it acknowledged to that term's
+/// leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Acknowledged {
     pub(crate) term: Term,
     pub(crate) last: LogIndex,
 }
 
-/// What a replica says to one that starts.
+/// A replica's response to the query of a peer that is starting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Remembered {
-    /// What that one has acknowledged to it.
+    /// The position that the starting peer has acknowledged to the responder.
     pub(crate) of_you: Acknowledged,
-    /// The newest term that it knows of.
+    /// The latest term that the responder knows of.
     pub(crate) term: Term,
-    /// The last entry that it has itself, and the term of that.
+    /// The responder's own last entry, with its term.
     pub(crate) own: Acknowledged,
 }
 
-/// Of the replicas of one shard.
+/// The acknowledged position of each replica of one shard.
 #[derive(Default)]
 pub(crate) struct Memory(Mutex<BTreeMap<NodeId, Acknowledged>>);
 
 impl Memory {
-    /// A replica has acknowledged this.
+    /// Records an acknowledgement from a replica.
     pub(crate) fn note(&self, node: NodeId, acknowledged: Acknowledged) {
         let mut known = self.0.lock();
         let newest = known.entry(node).or_default();
         *newest = acknowledged.max(*newest);
     }
 
-    /// What a replica has acknowledged.
+    /// The latest position that a replica has acknowledged.
     pub(crate) fn of(&self, node: NodeId) -> Acknowledged {
         self.0.lock().get(&node).copied().unwrap_or_default()
     }

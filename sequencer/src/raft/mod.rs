@@ -1,7 +1,7 @@
-//! openraft, kept behind our own facade: nothing outside this folder and `shard/` sees its types.
+//! The facade over openraft: log storage, networking, elections and catch-up.
 //!
-//! What always holds: entry `i` of openraft is [`LogIndex`](logstore::id::LogIndex) `i + 1`, because openraft counts
-//! from 0 and ours keeps 0 for "before the first entry"; the conversion is in [`types`] and nowhere else.
+//! Invariant: openraft's entry `i` is [`LogIndex`](logstore::id::LogIndex) `i + 1`, because openraft counts from 0 and
+//! Skein reserves 0 for "before the first entry". The conversion is in [`types`] and nowhere else.
 
 pub(crate) mod catch_up;
 pub(crate) mod checkpoint;

@@ -1,8 +1,11 @@
-//! How a shard's replicas reach each other: openraft's network over a [`Transport`].
+//! openraft's network layer, implemented on a [`Transport`].
 //!
-//! What always holds: every call has the time limit that openraft gives it; a stream of appends reads a request before it fails,
-//! because openraft's back-off sits in the request stream (80,000 attempts a second were measured without); what cannot be reached
-//! grants nothing.
+//! Invariants:
+//!
+//! - Every call has the timeout that openraft gives it.
+//! - An append stream reads a request before it fails, because openraft applies its backoff in the request stream.
+//!   Without this, 80,000 attempts a second were measured.
+//! - An unreachable peer never counts as granting a vote.
 
 use std::future::Future;
 use std::pin::pin;
@@ -32,18 +35,18 @@ use crate::raft::types::{TypeConfig, index_of};
 use crate::runtime;
 use crate::shard::{CleanShards, PendingReason};
 
-/// Before a peer that could not be reached is tried again.
+/// Delay before an unreachable peer is tried again.
 const BACKOFF: Duration = Duration::from_millis(500);
-/// How long word of a commit waits for the next entry, while there is one to come.
+/// How long a commit notification waits for the next entry, when one is expected.
 const WORD_WAITS: Duration = Duration::from_millis(1);
 
-/// Why a call to a peer has no answer.
+/// The error of a failed call to a peer.
 pub(crate) type RpcError = RPCError<TypeConfig>;
-/// Appends on their way to a replica, in order.
+/// An ordered stream of append requests to a replica.
 pub(crate) type Appends = BoxStream<'static, AppendEntriesRequest<TypeConfig>>;
-/// What became of them, in the same order.
+/// The responses to the appends, in the same order.
 pub(crate) type Appended = BoxStream<'static, Result<StreamAppendResult<TypeConfig>, RpcError>>;
-/// An answer on its way.
+/// A pending response.
 pub(crate) type Answer<T> = BoxFuture<'static, Result<T, RpcError>>;
 
 /// A replica of a shard on another node.
@@ -53,11 +56,12 @@ pub(crate) struct Replica {
     pub(crate) shard: ShardId,
 }
 
-/// Carries calls to the replicas of other nodes. What arrives there goes to [`Group`](super::group::Group)'s receiving half.
+/// Carries calls to replicas on other nodes, where the receiving half of [`Group`](super::group::Group) handles them.
 pub(crate) trait Transport: Send + Sync + 'static {
-    /// Appends are sent without waiting for the answers to those before. Ends with the first error.
+    /// Sends appends without waiting for earlier responses. The stream ends at the first error.
     fn append(&self, to: Replica, requests: Appends) -> Answer<Appended>;
-    /// A leader's beat: an append without entries, which may wait for those of other shards to the same node and go with them.
+    /// Sends a heartbeat: an append without entries. It may be delayed to be batched with other shards' heartbeats to
+    /// the same node.
     fn beat(&self, to: Replica, beat: AppendEntriesRequest<TypeConfig>) -> Answer<StreamAppendResult<TypeConfig>>;
     /// Asks for a vote.
     fn vote(&self, to: Replica, request: VoteRequest<TypeConfig>) -> Answer<VoteResponse<TypeConfig>>;
@@ -69,25 +73,25 @@ pub(crate) trait Transport: Send + Sync + 'static {
         to: Replica,
         request: TransferLeaderRequest<TypeConfig>,
     ) -> Answer<TransferLeaderResponse<TypeConfig>>;
-    /// Hands a proposal to the leader of a shard, whose bytes are the caller's business, and gives what it answers.
+    /// Forwards an opaque proposal to a shard's leader and returns the response.
     ///
-    /// Proposals to one node arrive in the order of these calls, whether or not the answers are polled; answers come in any order.
-    /// An error says nothing of what became of the proposal. At once if too many wait for an answer.
+    /// Proposals to one node arrive in call order, whether or not the futures are polled. Responses come in any order.
+    /// After an error, the proposal's outcome is unknown. Fails at once if too many are awaiting a response.
     fn propose(&self, to: Replica, proposal: Bytes) -> Answer<Bytes>;
-    /// Tells a replica of segments that it may lack, or gives it a piece of one; it answers what it wants next. In bulk and never before
-    /// anything else.
+    /// Offers segments to a replica, or sends it a chunk of one, and returns its next request. This is bulk traffic
+    /// with the lowest priority.
     fn catch_up(&self, to: Replica, sent: Sent) -> Answer<Wants>;
     /// Asks another node to hold back its effects for a cut, or to go on. An older or silent node does not, which is no error.
     fn hold(&self, at: NodeId, hold: crate::shard::Hold) -> BoxFuture<'static, ()>;
-    /// What another node's clock shows; `None` if it does not say.
+    /// Reads another node's clock. `None` if it does not respond.
     fn time(&self, of: NodeId) -> BoxFuture<'static, Option<TimeMs>>;
-    /// What a replica remembers of what node `by` has acknowledged to it, and what it has itself.
+    /// Asks a replica what node `by` has acknowledged to it, and where its own log ends.
     fn acknowledged(&self, to: Replica, by: NodeId) -> Answer<Remembered>;
     /// How far erasures have left the files of another node, or why that node does not say.
     fn clean_shards(&self, of: NodeId) -> BoxFuture<'static, Result<CleanShards, PendingReason>>;
 }
 
-/// That a replica could not be reached, in openraft's words.
+/// Builds openraft's error for an unreachable replica.
 pub(crate) fn unreachable(to: Replica, why: &str) -> RpcError {
     Unreachable::from_string(format!("shard {} on node {}: {why}", to.shard, to.node)).into()
 }
@@ -96,7 +100,7 @@ pub(crate) fn unreachable(to: Replica, why: &str) -> RpcError {
 #[derive(Clone)]
 pub(crate) struct Peers {
     shard: ShardId,
-    /// None: the node is alone.
+    /// `None` on a standalone node.
     transport: Option<Arc<dyn Transport>>,
     behind: Arc<Behind>,
     memory: Arc<Memory>,
@@ -104,27 +108,27 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    /// Of a node that knows no other.
+    /// Peers for a standalone node.
     pub(crate) fn none(shard: ShardId) -> Peers {
         Peers { shard, transport: None, behind: Arc::default(), memory: Arc::default(), queued: Arc::default() }
     }
 
-    /// Through a transport.
+    /// Peers that are reached through `transport`.
     pub(crate) fn through(shard: ShardId, transport: Arc<dyn Transport>) -> Peers {
         Peers { transport: Some(transport), ..Peers::none(shard) }
     }
 
-    /// What they have acknowledged to this node.
+    /// The positions that the peers have acknowledged to this node.
     pub(crate) fn memory(&self) -> &Arc<Memory> {
         &self.memory
     }
 
-    /// Who of them is behind what this node's journal has.
+    /// Tracks the peers that lag behind this node's journal.
     pub(crate) fn behind(&self) -> &Arc<Behind> {
         &self.behind
     }
 
-    /// Commands that wait here to be in an entry: whoever proposes counts them.
+    /// The number of commands waiting to be put in an entry, maintained by the proposer.
     pub(crate) fn queued(&self) -> &Arc<AtomicUsize> {
         &self.queued
     }
@@ -148,7 +152,7 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
     }
 }
 
-/// The way to one peer.
+/// A client for one peer.
 pub(crate) struct Peer {
     to: Replica,
     transport: Option<Arc<dyn Transport>>,
@@ -159,7 +163,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// One call, within openraft's limit.
+    /// Makes one call with openraft's timeout.
     async fn call<T>(
         &self,
         option: RPCOption,
@@ -171,8 +175,8 @@ impl Peer {
         answered.unwrap_or_else(|| Err(unreachable(self.to, &format!("no answer within {limit:?}"))))
     }
 
-    /// Remembers what is acknowledged. Ends with an error once the replica lacks what the journal is to let go of: openraft keeps entries as
-    /// long as it sends them.
+    /// Records acknowledgements. Ends the stream with an error once the replica lacks entries that must be purged,
+    /// because openraft keeps entries for as long as it is sending them.
     fn within_reach(&self, answers: Appended, term: Term) -> Appended {
         let (to, behind, memory) = (self.to, self.behind.clone(), self.memory.clone());
         let checked = answers.flat_map(move |answer| {
@@ -185,7 +189,7 @@ impl Peer {
         checked.boxed()
     }
 
-    /// A stream of answers that begins when there is a first request.
+    /// Opens an append stream once there is a first request, and returns the responses.
     async fn append(&self, mut requests: Appends, option: RPCOption) -> Appended {
         let Some(first) = requests.next().await else { return stream::empty().boxed() };
         if self.is_for_beats && first.entries.is_empty() {
@@ -203,8 +207,8 @@ impl Peer {
     }
 }
 
-/// Leaves out what only says that something is committed, if the next entry, which says so as well, comes in a moment. It is waited for only while
-/// commands are queued: word of a message that is alone leaves at once.
+/// Drops a request that only advances the commit index if the next entry, which carries that index too, follows
+/// shortly. It waits only while commands are queued, so a lone message's commit is sent at once.
 fn with_next_entries(requests: Appends, queued: Arc<AtomicUsize>) -> Appends {
     let leaving = stream::unfold((requests.fuse(), queued), async |(mut requests, queued)| {
         let request = requests.next().await?;
@@ -217,8 +221,9 @@ fn with_next_entries(requests: Appends, queued: Arc<AtomicUsize>) -> Appends {
     leaving.boxed()
 }
 
-/// The session lasts as long as somebody waits for answers: whoever carries the requests may hold them longer, and what it took of
-/// them then would be missing in the next session, for openraft draws all of a replica's requests from one place.
+/// Ends the session when the response stream is dropped. The transport may hold the request stream for longer, and any
+/// request it took then would be missing from the next session, because openraft draws all of a replica's requests from
+/// one source.
 fn within_session(answers: Appended, session: oneshot::Sender<()>) -> Appended {
     answers
         .inspect(move |_| {
@@ -266,7 +271,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         Ok(answer)
     }
 
-    /// Openraft's default would grant.
+    /// Overridden because openraft's default always grants.
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
@@ -283,7 +288,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         self.call(option, |transport, to| transport.transfer_leader(to, request)).await
     }
 
-    /// Sends the segments that the replica lacks. What comes after them stays in the journal meanwhile, as far as it has room.
+    /// Sends the segments that the replica lacks. Meanwhile, the journal keeps the entries after them as far as it has
+    /// room.
     async fn full_snapshot(
         &mut self,
         vote: VoteOf<TypeConfig>,

@@ -1,15 +1,18 @@
-//! What a replica lacks of what it had acknowledged: its disk has lost it, or is another one.
+//! Detects acknowledged entries that a replica has lost because its disk failed or was replaced. The replica "owes"
+//! them.
 //!
 //! ```text
-//!   a replica starts ──▶ "what did I acknowledge to you?" ──▶ every other node ──▶ less here: it owes that, and follows
+//!   a replica starts ──▶ asks every peer what it acknowledged ──▶ if it has less, it owes the rest and only follows
 //! ```
 //!
-//! What always holds: what is owed is durable, beside the vote, before Raft begins. Until the log has all of it again the replica takes entries,
-//! but gives no vote and does not stand for one. So whoever is elected meanwhile has a majority without it, and one of those is among any
-//! majority that ever stored an entry, this replica left out.
+//! Invariants: the owed position is stored durably with the vote before Raft starts. Until the log reaches it again,
+//! the replica accepts entries but neither votes nor stands for election. Any leader elected meanwhile therefore has a
+//! majority without this replica, and that majority overlaps every majority that ever stored an entry in some other
+//! node.
 //!
-//! Who has lost something, or has nothing at all, hears so many others that one of them was part of everything it ever took part in: it
-//! may have promised its vote, and acknowledged, to any of them. Who has all that the others say needs only as many as make a majority with it.
+//! A replica that has lost data, or has none, waits for enough peers that one of them was in every quorum it ever took
+//! part in, since it may have voted for or acknowledged to any of them. A replica that has everything the peers report
+//! only needs enough of them to form a majority with it.
 
 use std::io;
 use std::sync::Arc;
@@ -27,12 +30,12 @@ use crate::raft::network::{Replica, Transport};
 use crate::raft::types::RaftVote;
 use crate::runtime;
 
-/// How long the others are waited for when enough have answered: a node that is there answers within a few milliseconds.
+/// Timeout for each round of queries. A running node responds within a few milliseconds.
 const ANSWER_LIMIT: Duration = Duration::from_millis(500);
-/// Before those are asked again who did not answer.
+/// Delay before the peers are asked again after too few responded.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// What one replica owes.
+/// The lost position that one replica must recover.
 pub(crate) struct Owed {
     journal: Journal,
     shard: ShardId,
@@ -40,13 +43,13 @@ pub(crate) struct Owed {
 }
 
 impl Owed {
-    /// As the journal has it.
+    /// Loads the owed position from the journal.
     pub(crate) fn of(journal: &Journal, shard: ShardId) -> Arc<Owed> {
         let owed = kept_vote(&journal.shard_log(shard)).and_then(|kept| kept.owed);
         Arc::new(Owed { journal: journal.clone(), shard, until: Mutex::new(owed) })
     }
 
-    /// What the log still has to have; nothing ever again once it has.
+    /// The position that the log still has to reach. Once it has, this stays `None`.
     pub(crate) fn now(&self) -> Option<Acknowledged> {
         let mut until = self.until.lock();
         let owed = (*until)?;
@@ -58,7 +61,8 @@ impl Owed {
     }
 }
 
-/// Asks the others what this replica has acknowledged, and keeps what is not here any more as owed. Returns when enough of them have answered.
+/// Asks the peers what this replica has acknowledged, and stores anything missing as owed. Returns once enough of them
+/// have responded.
 pub(crate) async fn recall(
     transport: &dyn Transport,
     us: Replica,
@@ -79,19 +83,20 @@ pub(crate) async fn recall(
         Some(_) => {
             tracing::error!(shard, %upto, %held, "this replica has lost what it had acknowledged: no vote before it has it again")
         }
-        // The first start of a node that comes later than the others, or another disk.
+        // Either the first start of a node that joins later than the others, or a replaced disk.
         None => {
             tracing::warn!(shard, %upto, "nothing of this shard is here, and the others have some: no vote before it has come")
         }
     }
-    // In that term its vote is given, to nobody that anybody knows of; whoever leads in it counts for more.
+    // Mark the vote in that term as spent, on a candidate that no peer knows of. The vote of that term's leader still
+    // ranks higher.
     let vote = vote.filter(|vote| vote.leader_id.term >= term.0).unwrap_or_else(|| RaftVote::new(term.0, us.node.0));
     let owed = kept.and_then(|kept| kept.owed).max(Some(owed));
     let vote = Vote(KeptVote { vote, owed }.encode());
     durable(|done| journal.save_vote(us.shard, vote, done)).await
 }
 
-/// Asks again until so many have answered as their answers make necessary.
+/// Queries the peers until enough have responded. The required number depends on their responses.
 async fn ask_until(
     transport: &dyn Transport,
     us: Replica,
@@ -112,14 +117,15 @@ async fn ask_until(
     }
 }
 
-/// Whether a replica with this log and vote has less than it acknowledged; one with nothing at all may have.
+/// Whether a replica with this log and vote has less than it acknowledged. One with no state at all is assumed to.
 fn has_lost(log: &ShardLog, vote: Option<RaftVote>, answers: &[Remembered]) -> bool {
     let Some(vote) = vote else { return true };
     let held = Acknowledged { term: Term(vote.leader_id.term), last: last_of(log).last };
     answers.iter().any(|answer| answer.of_you > held)
 }
 
-/// What such a replica owes, and in which term it may have voted: all that the others have. None of a group in which nobody was ever elected.
+/// For a replica that has lost data: the latest term in which it may have voted, and the position it owes, which is
+/// everything the peers have. `None` if nothing was lost or the group never elected a leader.
 fn owed(log: &ShardLog, vote: Option<RaftVote>, answers: &[Remembered]) -> Option<(Term, Acknowledged)> {
     if !has_lost(log, vote, answers) {
         return None;

@@ -1,8 +1,8 @@
-//! The receiving half of a group: what other nodes' replicas ask of this one.
+//! The receiving half of a Raft group: handles requests from replicas on other nodes.
 //!
-//! What always holds: whoever leads rightfully is heard by its first word, before anything is synced; a replica that has been
-//! started again grants no vote until a lease has passed, because it may have promised one that it has forgotten (openraft keeps leases
-//! in memory).
+//! Invariants: contact with a valid leader is recorded as soon as its message arrives, before anything is synced. A
+//! restarted replica grants no vote until a lease period has passed, because it may have granted a lease and forgotten
+//! it (openraft keeps leases in memory).
 
 use std::future::ready;
 
@@ -23,8 +23,8 @@ use crate::raft::types::{RaftLogId, TypeConfig};
 use crate::runtime::Instant;
 
 impl Group {
-    /// Takes what a leader appends. The answers come in the order of the requests, when they are durable here. An append that no leader can
-    /// have sent ends them.
+    /// Handles a leader's appends. Responses come in request order, once the entries are durable here. An append that
+    /// no leader could have sent ends the stream.
     pub(crate) fn receive_appends(
         &self,
         requests: Appends,
@@ -34,7 +34,7 @@ impl Group {
         self.raft().stream_append(heard).boxed()
     }
 
-    /// Takes a leader's beat. A stream for it would be a task more for each shard and beat.
+    /// Handles a heartbeat. Using a stream would cost an extra task for each shard and heartbeat.
     pub(crate) async fn receive_beat(
         &self,
         beat: AppendEntriesRequest<TypeConfig>,
@@ -42,13 +42,13 @@ impl Group {
         if !self.hears(&beat) {
             return None;
         }
-        // Without entries it ends where it begins.
+        // With no entries, its last log id is its previous log id.
         let at = beat.prev_log_id;
         let answer = self.raft().append_entries(beat).await.ok()?;
         Some(answer.into_stream_result(at, at))
     }
 
-    /// Answers a candidate.
+    /// Handles a vote request.
     pub(crate) async fn receive_vote(
         &self,
         request: VoteRequest<TypeConfig>,
@@ -59,7 +59,7 @@ impl Group {
         }
     }
 
-    /// Answers somebody who would be a candidate.
+    /// Handles a pre-vote request.
     pub(crate) async fn receive_pre_vote(
         &self,
         request: VoteRequest<TypeConfig>,
@@ -70,7 +70,7 @@ impl Group {
         }
     }
 
-    /// Takes the lead, if the one who has it says so.
+    /// Handles the leader's request to take over leadership.
     pub(crate) async fn receive_transfer(
         &self,
         request: TransferLeaderRequest<TypeConfig>,
@@ -82,7 +82,7 @@ impl Group {
         self.raft().handle_transfer_leader(request).await
     }
 
-    /// Takes what a leader sends of segments that may be lacking here.
+    /// Handles a catch-up offer or chunk from the leader.
     pub(crate) async fn receive_segments(&self, sent: Sent) -> Wants {
         match &sent {
             Sent::Offer { vote, .. } if *vote < self.vote() => return Wants::Nothing { vote: self.vote() },
@@ -92,7 +92,7 @@ impl Group {
         self.receiving().take(sent).await
     }
 
-    /// What a replica answers that does not vote yet; `None` if it does.
+    /// The refusal that a replica sends while it may not vote. `None` if it may.
     fn refusal(&self) -> Option<VoteResponse<TypeConfig>> {
         let is_bound = self.votes_from().is_some_and(|votes_from| Instant::now_here() < votes_from);
         (is_bound || self.owes()).then(|| VoteResponse::new(self.vote(), None, false))
@@ -102,8 +102,8 @@ impl Group {
         self.server().borrow_watched().vote
     }
 
-    /// Hears an append, unless no leader can have sent it, for Raft believes them all: none does in this node's name, and whoever leads now has
-    /// what is committed.
+    /// Validates an append, because Raft trusts them all, and records contact with its leader. No leader sends in this
+    /// node's name, and a current leader has all committed entries.
     fn hears(&self, append: &AppendEntriesRequest<TypeConfig>) -> bool {
         let (vote, committed) = {
             let metrics = self.raft().metrics();
@@ -119,7 +119,7 @@ impl Group {
         may_be
     }
 
-    /// A word of whoever has a vote; of an old leader it counts for nothing.
+    /// Records contact with a leader, unless its vote is outdated.
     fn hear(&self, vote: &VoteOf<TypeConfig>) {
         if *vote >= self.vote() {
             self.heard_now();
@@ -127,13 +127,13 @@ impl Group {
     }
 }
 
-/// Whether a log can have both entries: a place has one, and terms never fall.
+/// Whether one log could hold both entries: each index has one entry, and terms never decrease.
 fn are_of_one_log(one: &RaftLogId, other: &RaftLogId) -> bool {
     let terms = (*one.leader_id).cmp(&*other.leader_id);
     terms.is_eq() || terms == one.index.cmp(&other.index)
 }
 
-/// From when on a replica votes that was started now.
+/// When a replica that starts now may begin voting. `None` for a new replica, which may vote at once.
 pub(super) fn votes_from(is_new: bool) -> Option<Instant> {
     (!is_new).then(|| Instant::now_here() + LEASE)
 }

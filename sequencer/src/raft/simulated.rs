@@ -1,5 +1,5 @@
-//! A group of one on a simulated machine that loses power again and again: Raft, its ticker and the journal's writer in one history
-//! that is a function of a seed.
+//! Simulates a single-node group on a machine that repeatedly loses power. Raft, its ticker and the journal's writer
+//! run deterministically from a seed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,10 +20,10 @@ use crate::testing::{SimulatedClock, open_journal};
 
 const LIVES: usize = 6;
 
-/// When a life was ready, its term and its last index.
+/// For each boot: the time at which it became ready, its term and its last index.
 type Lives = Arc<Mutex<Vec<(Duration, u64, u64)>>>;
 
-/// Opens the journal, starts the group and leads it, until the power goes.
+/// Opens the journal, starts the group and leads it until power is cut.
 async fn live(disk: FaultyDisk, lives: Lives) {
     let options = JournalOptions { file_bytes: 64 << 10, reserve_files: 1, ..JournalOptions::default() };
     let journal = open_journal(&disk, options);

@@ -1,5 +1,5 @@
-//! Three voters of a group on simulated machines: messages are late, ways are cut, power goes and comes back; then everything is whole
-//! again. What was acknowledged is in every log, at its place, and there is one order.
+//! Simulates a three-voter group under message delays, partitions and power loss, then heals every fault. Checks that
+//! all logs have the same order and hold every acknowledged entry at its index.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,12 +27,12 @@ use crate::{BatchBuilder, Command};
 
 const SHARD: ShardId = ShardId(0);
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
-/// Faults and load go on for so long.
+/// Duration of the phase with faults and load.
 const SAFETY: Duration = Duration::from_secs(12);
-/// Once everything is whole, so long until all is as it should be.
+/// Time allowed for recovery after all faults are healed.
 const LIVENESS: Duration = Duration::from_secs(10);
 
-/// What runs on a node whose power is on.
+/// The components of a powered-on node.
 #[derive(Clone)]
 struct Running {
     group: Group,
@@ -42,7 +42,7 @@ struct Running {
 /// By node.
 type AllRunning = Arc<Mutex<BTreeMap<NodeId, Running>>>;
 
-/// A node from power on until power off.
+/// Runs a node from power-on to power-off.
 async fn live(node: NodeId, disk: FaultyDisk, net: Arc<Net>, running: AllRunning) {
     let options = JournalOptions { file_bytes: 256 << 10, reserve_files: 1, ..JournalOptions::default() };
     let journal = open_journal(&disk, options);
@@ -59,7 +59,7 @@ async fn live(node: NodeId, disk: FaultyDisk, net: Arc<Net>, running: AllRunning
     std::future::pending::<()>().await;
 }
 
-/// Payloads that no two proposals share.
+/// A payload that is unique to proposal `number`.
 fn payload(number: u64) -> Payload {
     let mut builder = BatchBuilder::new();
     builder.add(&Command::Probe);
@@ -69,9 +69,9 @@ fn payload(number: u64) -> Payload {
 #[derive(Default)]
 struct Told {
     proposed: u64,
-    /// What was acknowledged, where.
+    /// Acknowledged payloads, with their indexes.
     acked: Vec<(LogIndex, Payload)>,
-    /// Who led which term.
+    /// The leader of each term.
     leaders: BTreeMap<u64, NodeId>,
 }
 
@@ -90,7 +90,7 @@ impl Story {
         story
     }
 
-    /// Proposes to whoever believes that he leads.
+    /// Proposes to every node that believes it is the leader.
     fn propose(&self) {
         let running = self.running.lock().clone();
         for (node, Running { group, .. }) in running {
@@ -114,7 +114,7 @@ impl Story {
         }
     }
 
-    /// What each node's log has.
+    /// The entries in each node's log.
     fn logs(&self) -> BTreeMap<NodeId, Vec<Entry>> {
         let running = self.running.lock().clone();
         let log = |Running { journal, .. }: Running| {
@@ -176,7 +176,7 @@ async fn write(group: Group, term: u64, payload: Payload, told: Arc<Mutex<Told>>
     }
 }
 
-/// What a seed comes to: how many were proposed and acknowledged, terms, the length of the log, and a hash of it.
+/// The result of one seed: counts of proposals, acknowledgements and terms, and the log's length and hash.
 #[derive(Debug, PartialEq, Eq)]
 struct End {
     proposed: u64,
@@ -194,7 +194,7 @@ async fn tell(seed: u64) -> End {
         story.pass_time(Duration::from_millis(Simulation::draw() % 1_500)).await;
         fault(&mut story).await;
     }
-    // Everything is whole: it has to go on.
+    // All faults are healed, so the group must make progress.
     let before = story.told.lock().acked.len();
     story.pass_time(LIVENESS).await;
     let acked = story.told.lock().acked.clone();

@@ -1,9 +1,13 @@
-//! openraft's state machine: hands committed entries to the shard's core, in order.
+//! openraft's state machine: passes committed entries to the shard's core, in order.
 //!
-//! What always holds: after a restart it is where its sealed segments end, and openraft applies every committed entry of
-//! the journal above that again. A snapshot is a *manifest*: it says up to where this replica's segments reach and who
-//! the members are there; the segments are where they are, and stay while it is held. One that stands for entries no segment holds can only be
-//! installed while the state it stands for is empty; one of segments that are here takes the place of everything (see `catch_up`).
+//! Invariants:
+//!
+//! - After a restart, the state is at the end of the sealed segments, and openraft reapplies every committed journal
+//!   entry above that.
+//! - A snapshot is a *manifest*. It records how far this replica's segments reach, and the membership at that point.
+//!   The segments are not copied, and are kept while the snapshot is held.
+//! - A snapshot of entries that no segment holds can be installed only if its state is empty. A snapshot whose segments
+//!   are present locally replaces everything (see `catch_up`).
 
 use std::io;
 use std::sync::Arc;
@@ -22,21 +26,21 @@ use crate::shard::install_segments;
 
 type Meta = SnapshotMetaOf<TypeConfig>;
 
-/// Entries applied before readers are told, when there are many at once (a replay).
+/// Number of entries applied between wakeups of readers, when many arrive at once as in a replay.
 const ENTRIES_PER_WAKE: usize = 64;
 
-/// What a snapshot carries beside its meta data.
+/// A snapshot's contents, apart from its metadata.
 #[derive(Clone)]
 pub(crate) enum Contents {
-    /// Of so many entries with commands the state was made. No segment holds them.
+    /// The state was built from this many entries with commands, which no segment holds.
     Unsealed(u64),
     /// Everything is in these segments.
     Sealed(Arc<SegmentSet>),
-    /// Segments of another replica, as it lists them: they have arrived on the disk of this journal.
+    /// Another replica's segments, which have arrived on this journal's disk.
     Arrived {
-        /// Told of a sync that fails.
+        /// The journal to notify if a sync fails.
         journal: Journal,
-        /// The other replica's.
+        /// The other replica's manifest.
         manifest: Arc<logstore::Manifest>,
     },
 }
@@ -47,16 +51,17 @@ pub(crate) struct StateMachine {
     last_applied: Option<RaftLogId>,
     membership: Membership,
     entries: u64,
-    /// The last snapshot of a state of which nothing is sealed.
+    /// The latest snapshot taken while nothing was sealed.
     unsealed: Unsealed,
     applying: Stage,
 }
 
-/// Its meta data, and of how many entries with commands it was made.
+/// An unsealed snapshot's metadata, and the number of entries with commands that it covers.
 type Unsealed = Arc<parking_lot::Mutex<Option<(Meta, u64)>>>;
 
 impl StateMachine {
-    /// One over the shard's core, whose state is as of `checkpoint`: empty, if there is none.
+    /// Creates a state machine on the shard's core. The core's state must be as of `checkpoint`, or empty if there is
+    /// none.
     pub(crate) fn new(core: Arc<ShardCore>, checkpoint: Option<Checkpoint>) -> StateMachine {
         let (last_applied, membership) = match checkpoint {
             Some(Checkpoint { sealed, membership }) => (Some(sealed), membership),
@@ -116,14 +121,14 @@ impl StateMachine {
         Meta { last_log_id: self.last_applied, last_membership: self.membership.clone() }
     }
 
-    /// Everything up to the newest segment.
+    /// A snapshot of everything up to the newest segment.
     fn sealed(&self) -> Option<(Meta, Contents)> {
         let set = self.core.read().1.sealed().clone();
         let Checkpoint { sealed, membership } = Checkpoint::decode(&set.manifest().checkpoint()?.state)?;
         Some((Meta { last_log_id: Some(sealed), last_membership: membership }, Contents::Sealed(set)))
     }
 
-    /// The state is what a snapshot says; there was nothing up to there.
+    /// Advances to the position of a snapshot that covers no commands.
     fn skip_to(&mut self, meta: &Meta) {
         if meta.last_log_id > self.last_applied {
             self.stand_at(meta);
@@ -177,7 +182,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    /// Always the newest there is: an older one would keep files that nobody needs.
+    /// Always returns the newest snapshot, because an older one would keep unneeded files alive.
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<TypeConfig, Contents>>> {
         let unsealed = || self.unsealed.lock().clone().map(|(meta, entries)| (meta, Contents::Unsealed(entries)));
         let current = self.sealed().or_else(unsealed);
@@ -185,7 +190,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Builds the manifest of the moment it was made.
+/// Builds the snapshot as of the moment when the builder was created.
 pub(crate) struct ManifestBuilder {
     built: (Meta, Contents),
     unsealed: Unsealed,

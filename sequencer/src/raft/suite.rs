@@ -1,4 +1,4 @@
-//! openraft's own suite for storage, run on ours.
+//! Runs openraft's storage test suite against Skein's log store and state machine.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};

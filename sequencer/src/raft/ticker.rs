@@ -1,9 +1,12 @@
-//! One ticker a node, on a thread of its own or, in a simulation, a task of the simulated machine: it beats for the groups this
-//! node leads and elects for those that nobody does.
+//! The node's Raft ticker: sends heartbeats for the groups that this node leads, and starts elections for those without
+//! a leader. It runs on its own thread, or as a task in a simulation.
 //!
-//! What always holds: it never waits for a group (a full channel costs that group one beat, not the others);
-//! it only ever calls `elect(true)`, which asks before it unseats; it is watched, because a ticker that stalls longer than the
-//! lease stops every idle group of the node: that is told, and if it has died the process ends, so that others lead.
+//! Invariants:
+//!
+//! - It never waits for a group. A full channel costs that group one heartbeat and does not affect the others.
+//! - It only calls `elect(true)`, which runs a pre-vote before it can depose a leader.
+//! - It has a watchdog, because a stall longer than the lease stops every idle group on the node. A stall is reported.
+//!   If the ticker panics, the process exits so that other nodes take over.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,31 +24,32 @@ use crate::raft::group::{Group, LEASE_MS};
 use crate::raft::home::{Home, home};
 use crate::runtime::{self, Instant};
 
-/// How often leaders beat: three times in a lease, and half of what beats of 100 ms cost (docs/decisions/0008).
+/// Heartbeat interval: three per lease, at half the cost of 100 ms heartbeats (docs/decisions/0008).
 const BEAT: Duration = Duration::from_millis(200);
-/// How often the watchdog looks: a ticker that has not beaten between two looks has let leases pass.
+/// Watchdog interval. A ticker that has not ticked between two checks has let leases expire.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
-/// How often a group that could lead at once is asked to, while there is one.
+/// Tick interval while some group could elect this node immediately.
 const START_STEP: Duration = Duration::from_millis(5);
-/// From one try to the next: two rounds of messages and two synced votes fit in.
+/// Interval between election attempts. It allows for two message rounds and two synced votes.
 const ELECTION_RETRY: Duration = Duration::from_millis(250);
-/// What a node waits beyond all others whose clock is off: who has a right one leads, if anybody can.
+/// Extra election delay for a node whose clock is off, so that a node with a correct clock leads if one can.
 const OFF_PATIENCE: Duration = Duration::from_secs(2);
-/// From one try to give up the lead to the next: time enough for a silent heir's other voters to elect.
+/// Interval between attempts to give up leadership. If the successor is silent, the other voters have time to elect a
+/// leader.
 const TRANSFER_RETRY: Duration = Duration::from_secs(2);
-/// Beats that no majority has answered, and how long, before a leader hands over.
+/// How many heartbeats, and how much time, may pass without a majority's response before a leader hands over.
 const UNANSWERED_BEATS: u32 = 3;
 const UNANSWERED: Duration = Duration::from_millis(LEASE_MS + 100);
-/// Ahead of the lease, so that the first try is not wasted on it.
+/// Extra wait after the lease, so that the first election attempt is not refused because of it.
 const LEASE_MARGIN_MS: u64 = 20;
-/// Between two candidates of one group.
+/// Delay between successive candidates of one group.
 const RANK_STEP_MS: u64 = 200;
-/// Those behind wait no longer than the third.
+/// Highest rank: later candidates wait no longer than the third.
 const RANKS_MAX: u64 = 2;
-/// Spread among equal candidates.
+/// Jitter among candidates of equal rank.
 const JITTER_MS: u64 = 150;
 
-/// Beats and elects for all groups given to it, until dropped.
+/// Drives heartbeats and elections for the groups it watches, until it is dropped.
 pub(crate) struct Ticker {
     shared: Arc<Shared>,
     /// None in a simulation.
@@ -60,41 +64,41 @@ struct Shared {
     /// Wakes the simulated task.
     changed_simulated: Notify,
     stop: AtomicBool,
-    /// Beats of the thread so far.
+    /// Number of ticks that the thread has completed.
     beats: AtomicU64,
 }
 
 struct Watched {
     node: NodeId,
     group: Group,
-    /// When this node last led, or heard from who does.
+    /// When this node last led, or heard from the leader.
     heard: Instant,
-    /// No election before this: the last one may still be counting.
+    /// No election starts before this time, because the previous one may still be in progress.
     retry_at: Instant,
-    /// Whether this node has stood for election since it last heard who leads.
+    /// Whether this node has stood for election since it last heard from a leader.
     stood: bool,
-    /// While it leads a shard that is another's.
+    /// Set while this node leads a shard whose preferred leader is another node.
     home: Option<Home>,
     unanswered: Unanswered,
 }
 
-/// What a leader knows of being followed.
+/// Tracks how long a leader has gone without a response from a majority.
 #[derive(Default)]
 struct Unanswered {
-    /// What was answered last.
+    /// The send time of the last request that a majority acknowledged.
     answered: Option<Instant>,
-    /// When that was news, and the beats since.
+    /// When that value last changed, and the number of heartbeats since.
     since: Option<Instant>,
     beats: u32,
 }
 
-/// What a group needs at this beat.
+/// The action that a group needs at this tick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Need {
     Nothing,
     Beat,
     Election,
-    /// This node leads and should not: that one can.
+    /// This node should transfer its leadership to the given node.
     Heir(NodeId),
 }
 
@@ -120,7 +124,7 @@ impl Ticker {
         Ok(Ticker { shared, thread: Some(thread) })
     }
 
-    /// Beats and elects for a group from now on.
+    /// Starts driving heartbeats and elections for a group.
     pub(crate) fn watch(&self, node: NodeId, group: Group) {
         let now = Instant::now_here();
         self.shared.groups.lock().push(Watched {
@@ -170,7 +174,7 @@ impl Shared {
             self.beats.fetch_add(1, Ordering::Relaxed);
             due = now + pause;
             self.changed.wait_for(&mut groups, due - Instant::now_here());
-            // A new group is looked at once: then the beat is early, not late.
+            // A new group wakes the ticker at once. Such a tick is early, and must not count as lag.
             due = due.min(Instant::now_here());
         }
     }
@@ -183,7 +187,7 @@ impl Shared {
     }
 }
 
-/// Tells of a ticker that stalls, which cannot do so itself, as long as there is one.
+/// Reports stalls of the ticker, which cannot report them itself. Runs until the ticker is dropped.
 async fn watchdog(ticker: Weak<Shared>, stalls: metrics::Counter) {
     let mut before = None;
     while let Some(beats) = ticker.upgrade().map(|ticker| ticker.beats.load(Ordering::Relaxed)) {
@@ -197,7 +201,8 @@ async fn watchdog(ticker: Weak<Shared>, stalls: metrics::Counter) {
     }
 }
 
-/// Gives every group what it needs; how long until the next time, which is soon while one of them waits to lead at once.
+/// Runs one tick for every group. Returns the delay until the next, which is short while a group is waiting to be led
+/// immediately.
 fn beat(groups: &mut [Watched], now: Instant, clock: &ClockAmong) -> Duration {
     let mut starting = false;
     let is_off = clock.is_off();
@@ -214,7 +219,7 @@ fn beat(groups: &mut [Watched], now: Instant, clock: &ClockAmong) -> Duration {
 }
 
 impl Watched {
-    /// Who could lead instead of this node and has a right clock, the first in rank.
+    /// The highest-ranked node that could take over leadership and has a correct clock.
     fn heir(&self, now: Instant, clock: &ClockAmong) -> Option<NodeId> {
         if now < self.retry_at || self.group.leading_term().is_none() {
             return None;
@@ -224,8 +229,9 @@ impl Watched {
         heirs.min_by_key(|node| (hash(*node, shard), *node))
     }
 
-    /// Whom this node hands over to because no majority answers it any more. It may still be heard: its beats would keep the others from
-    /// electing for as long as they come. Nobody knows who is reached, so it is another one each time.
+    /// The node to hand over to when no majority responds any more. This node may still be heard, and its heartbeats
+    /// would then keep the others from electing a leader. It cannot know which peers it reaches, so it tries a
+    /// different one each time.
     fn successor(&mut self, now: Instant) -> Option<NodeId> {
         if self.group.leading_term().is_none() || !self.group.has_followers() {
             self.unanswered = Unanswered::default();
@@ -239,7 +245,7 @@ impl Watched {
         others.get(turn % others.len().max(1)).copied()
     }
 
-    /// Whose shard it is, if that one is to lead it now instead of this node.
+    /// The shard's preferred leader, if leadership should move back to it now.
     fn goes_home(&mut self, now: Instant, clock: &ClockAmong) -> Option<NodeId> {
         let led = self.group.leading_term().and_then(|_| home(&self.group.voters(), self.group.shard()));
         let Some(home) = led.filter(|home| *home != self.node) else {
@@ -270,7 +276,7 @@ impl Watched {
         self.group.leading_term().is_none() && (self.group.is_only_voter() || !self.group.is_voter())
     }
 
-    /// Polls once: a full channel or a stopped group costs this beat and nothing else.
+    /// Triggers the action with a single poll, so a full channel or a stopped group only loses this tick.
     fn give(&mut self, need: Need, now: Instant) {
         let trigger = self.group.raft().trigger();
         let given = match need {
@@ -293,7 +299,8 @@ impl Watched {
 }
 
 impl Unanswered {
-    /// Another beat, and what was answered by now; whether that is too old. A node that was stopped for a while has beaten only once since.
+    /// Records a heartbeat and the latest majority response. Returns whether that response is too old. Heartbeats are
+    /// counted as well as time, because a node that was paused has sent only one since.
     fn note(&mut self, answered: Option<Instant>, now: Instant) -> bool {
         if self.since.is_none() || self.answered != answered {
             *self = Unanswered { answered, since: Some(now), beats: 0 };
@@ -303,13 +310,13 @@ impl Unanswered {
     }
 }
 
-/// A group without followers to ask is led at once, any other when its leader has been silent for long enough.
+/// A sole voter is elected at once. Any other group holds an election once its leader has been silent for long enough.
 fn election_need(only_voter: bool, silent: Duration, patience: Duration) -> Need {
     if only_voter || silent >= patience { Need::Election } else { Need::Nothing }
 }
 
-/// How long a node waits for a silent leader of a shard: its voters are ranked, whose shard it is before all others, and those in another order
-/// for each shard, so that what a dead node led is not all led by one of the others.
+/// This node's election timeout for a shard. Voters are ranked with the preferred leader first and the rest in a
+/// different order for each shard, so that a dead node's shards do not all go to one peer.
 fn patience(node: NodeId, voters: &[NodeId], shard: ShardId) -> Duration {
     let (own, home) = (hash(node, shard), home(voters, shard));
     let place = |node: NodeId| (Some(node) != home, hash(node, shard), node);

@@ -1,4 +1,4 @@
-//! The types openraft is built from, and what they are called in our log.
+//! openraft's type configuration, and conversions between its log ids and Skein's.
 
 use std::fmt;
 use std::sync::Arc;
@@ -49,9 +49,9 @@ pub(crate) type RaftLogId = openraft::alias::LogIdOf<TypeConfig>;
 pub(crate) type RaftVote = openraft::alias::VoteOf<TypeConfig>;
 /// A leader, as log ids name it.
 pub(crate) type RaftLeader = openraft::alias::CommittedLeaderIdOf<TypeConfig>;
-/// Who votes.
+/// A group's membership.
 pub(crate) type RaftMembership = openraft::Membership<u64, BasicNode>;
-/// What a write ends in.
+/// The result of a write.
 pub(crate) type WriteResult = openraft::raft::ClientWriteResult<TypeConfig>;
 
 /// The commands of one entry, encoded. Cheap to clone.
@@ -83,16 +83,16 @@ impl<'de> Deserialize<'de> for Payload {
     }
 }
 
-/// What applying an entry did, shared with the tail; `None` for entries without commands. It never
-/// leaves the process: a remote proposer is answered by our own RPC, not by openraft's forwarding.
+/// The result of applying an entry, shared with the tail. `None` for entries without commands. It never leaves the
+/// process: a remote proposer is answered by Skein's own RPC, not by openraft's forwarding.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Response {
     #[serde(skip)]
     pub(crate) batch: Option<Arc<TailBatch>>,
 }
 
-/// Calls back when a write is applied or refused. Dropped uncalled when Raft dies: what it captured must
-/// then answer by itself.
+/// A callback for when a write is applied or refused. If Raft dies it is dropped without being called, so whatever it
+/// captured must respond on drop.
 pub struct OnComplete<T>(Box<dyn FnOnce(T) + Send>);
 
 impl<T> OnComplete<T> {
@@ -108,17 +108,17 @@ impl<T: OptionalSend + 'static> Responder<TypeConfig, T> for OnComplete<T> {
     }
 }
 
-/// Our index of an openraft index.
+/// Converts an openraft index to a log index.
 pub(crate) fn index_of(raft_index: u64) -> LogIndex {
     LogIndex(raft_index + 1)
 }
 
-/// Our log id of openraft's. Terms have one leader, so the leader is not part of it: it is written as node 0, nobody.
+/// Converts an openraft log id. A term has only one leader, so the id omits the leader and stores node 0.
 pub(crate) fn log_id_of(id: &RaftLogId) -> LogId {
     LogId { term: Term(*id.leader_id), leader: NodeId(0), index: index_of(id.index) }
 }
 
-/// openraft's log id of ours.
+/// Converts a log id to openraft's form.
 pub(crate) fn raft_log_id_of(id: LogId) -> RaftLogId {
     debug_assert!(id.index.0 > 0, "index 0 is before the first entry");
     RaftLogId { leader_id: RaftLeader::from(id.term.0), index: id.index.0.saturating_sub(1) }

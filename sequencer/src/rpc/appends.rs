@@ -1,7 +1,7 @@
-//! Appends on their way to one replica.
+//! Flow control for the stream of appends to one replica.
 //!
-//! What always holds: a replica that does not answer holds no more here than fits on its way, however much there is for it; one that
-//! answers nothing for long is given up, though its connection is alive, and whoever sends tries again.
+//! Invariants: an unresponsive replica ties up no more memory than the in-flight window, however much is waiting for
+//! it. If it stays silent for long, the stream fails even though the connection is alive, and the sender retries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,12 +20,14 @@ use crate::raft::network::{Appended, Appends, Replica, RpcError, unreachable};
 use crate::raft::types::TypeConfig;
 use crate::runtime;
 
-/// Enough to keep the way full, few enough that a slow replica holds little: about 1 MiB each.
+/// Maximum appends in flight, of about 1 MiB each: enough to keep the link full, but few enough that a slow replica
+/// ties up little memory.
 const IN_FLIGHT: usize = 4;
-/// What is not answered within this, or twice this at most, will not be: a disk that works never stalls for so long.
+/// Response timeout, which may stretch to twice this. A working disk never stalls for so long.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
-/// Room for appends that are not answered. Without it, when nobody waits for answers any more, requests do not wait for room either.
+/// The window of unacknowledged appends. Once it is dropped, because nobody awaits responses, requests no longer wait
+/// for room.
 pub(super) struct Window(Arc<Semaphore>);
 
 impl Window {
@@ -33,13 +35,13 @@ impl Window {
         Window(Arc::new(Semaphore::new(IN_FLIGHT)))
     }
 
-    /// The requests' bytes, each when there is room for it.
+    /// Encodes the requests, yielding each one when the window has room.
     pub(super) fn leaving(&self, to: Replica, requests: Appends) -> impl Stream<Item = Bytes> + Send + use<> {
         let room = self.0.clone();
         requests.then(move |request| enter(room.clone(), to, request))
     }
 
-    /// What becomes of them, until there is an error.
+    /// Decodes the responses, stopping after the first error.
     pub(super) fn answered(
         self,
         to: Replica,
@@ -76,7 +78,7 @@ fn enter(room: Arc<Semaphore>, to: Replica, request: Append) -> BoxFuture<'stati
     .boxed()
 }
 
-/// Whoever waits for answers.
+/// The receiving side of an append stream.
 struct Waiting {
     to: Replica,
     window: Window,
@@ -90,7 +92,7 @@ impl Waiting {
             match runtime::within(ANSWER_LIMIT, self.answers.next()).await {
                 Some(answer) => return answer.map(|answer| self.read(answer)),
                 None if is_late => return Some(Err(unreachable(self.to, "it does not answer what is appended"))),
-                // What is on its way now may have left just now.
+                // A request in flight may only just have been sent, so allow one more period.
                 None => is_late = !self.window.is_empty(),
             }
         }

@@ -1,10 +1,12 @@
-//! Beats to one node: those of all shards that this node leads go together, over one stream.
+//! Batches the heartbeats of all shards that this node leads into one stream per peer.
 //!
-//! What always holds: of a shard only the newest beat waits to leave; an answer belongs to the beat of its number, because an old
-//! answer that stood for a new beat would make a leader believe that it is followed; while the node cannot be reached nothing
-//! queues but one beat a shard.
+//! Invariants:
 //!
-//! Why: 64 groups that beat by themselves cost 28 % of a core on three nodes, together 4-6 % (measured before this was written).
+//! - Only a shard's newest heartbeat is queued, so at most one per shard waits while the peer is unreachable.
+//! - Responses are matched to heartbeats by number. An old response taken for a new one would make a leader believe
+//!   that it still has followers.
+//!
+//! Separate heartbeats for 64 groups were measured at 28 % of a core on three nodes, and batched ones at 4-6 %.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -24,12 +26,12 @@ use crate::codec::peer::{Append, Beat, BeatAnswer, decode_beat_answers, encode_b
 use crate::raft::network::{Answer, Replica, RpcError, unreachable};
 use crate::raft::types::TypeConfig;
 
-/// Beats that come so close to each other leave together: a ticker gives all of a node within less.
+/// Heartbeats within this window are sent together. The ticker issues all of a node's in less time.
 const WINDOW: Duration = Duration::from_millis(1);
-/// Frames of beats between us and the connection: one that waits is stale when it leaves.
+/// Maximum frames queued for the connection. A frame that waits is stale by the time it is sent.
 const LEAVING_MAX: usize = 4;
 
-/// The way of beats to one node.
+/// The heartbeat sender for one peer.
 pub(super) struct Beats {
     line: Line,
     waiting: Arc<Waiting>,
@@ -55,7 +57,7 @@ impl Beats {
         Beats { line, waiting: Arc::default(), is_running: Mutex::new(false) }
     }
 
-    /// Leaves with the next frame; one of the same shard that waits is given up.
+    /// Queues a heartbeat for the next frame, replacing any queued one of the same shard.
     pub(super) fn beat(&self, to: Replica, append: Append) -> Answer<StreamAppendResult<TypeConfig>> {
         let (answer, answered) = oneshot::channel();
         self.waiting.newest.lock().insert(to.shard, Sent { append, answer });
@@ -115,7 +117,7 @@ struct Stream {
 }
 
 impl Stream {
-    /// Until it breaks. What is not answered by then is dropped, which is an answer.
+    /// Runs the stream until it breaks. Pending response channels are then dropped, which callers see as a failure.
     async fn carry(mut self, waiting: &Waiting) {
         while !waiting.is_closed() {
             tokio::select! {
@@ -126,12 +128,12 @@ impl Stream {
                 },
                 () = waiting.wake.notified() => {
                     if waiting.is_empty() {
-                        // Woken for beats that have left with those before.
+                        // The heartbeats behind this wakeup went out with the previous frame.
                         continue;
                     }
                     tokio::time::sleep(WINDOW).await;
                     let Ok(room) = self.leaving.clone().try_reserve_owned() else {
-                        // Those before have not left: the newest wait, and are woken for with the next beat.
+                        // Earlier frames are still queued. The newest heartbeats wait for the next wakeup.
                         if self.leaving.is_closed() { return }
                         continue;
                     };
@@ -145,7 +147,7 @@ impl Stream {
     }
 
     fn number(&mut self, beats: BTreeMap<ShardId, Sent>) -> Vec<Beat> {
-        // Whoever asked has a limit of its own, and does not wait any more.
+        // Forget the callers that have timed out.
         self.in_flight.retain(|_, answer| !answer.is_closed());
         let mut number = |(shard, Sent { append, answer })| {
             self.numbers += 1;
@@ -161,7 +163,7 @@ impl Stream {
             return;
         };
         for BeatAnswer { number, appended } in answers {
-            // Without an answer the sender is dropped, which is one.
+            // If there is no response, dropping the sender signals the failure.
             if let Some((answer, appended)) = self.in_flight.remove(&number).zip(appended) {
                 let _ = answer.send(Ok(appended));
             }

@@ -1,4 +1,4 @@
-//! The calling half: one node's ways to the others.
+//! The RPC client: one node's connections to its peers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,16 +38,16 @@ use crate::raft::types::TypeConfig;
 use crate::shard::{CleanShards, Hold, PendingReason};
 use crate::{Error, Malformed};
 
-/// Longer than any call's own limit.
+/// Fallback timeout, longer than any call's own.
 const CALL_LIMIT: Duration = Duration::from_secs(5);
 
-/// The ways to all other nodes.
+/// The connections to all peers.
 pub(crate) struct Tonic {
     us: Arc<Us>,
     ways: BTreeMap<NodeId, Way>,
 }
 
-/// The way to one node.
+/// The connections and streams to one peer.
 struct Way {
     bulk: Line,
     urgent: Line,
@@ -56,7 +56,7 @@ struct Way {
     beats: Beats,
 }
 
-/// A connection that is made when it is needed, and made again.
+/// A connection that is opened lazily and reconnects as needed.
 #[derive(Clone)]
 pub(super) struct Line {
     us: Arc<Us>,
@@ -66,7 +66,7 @@ pub(super) struct Line {
 }
 
 impl Tonic {
-    /// Connects to nobody yet.
+    /// Creates the client without connecting.
     pub(crate) fn new(us: &Arc<Us>) -> crate::Result<Tonic> {
         let ways = us.others().map(|other| {
             let line = || Line::to(us, other.node, &other.address);
@@ -77,7 +77,7 @@ impl Tonic {
         Ok(Tonic { us: us.clone(), ways: ways.collect::<Result<_, Error>>()? })
     }
 
-    /// Asks every other node whether it takes this one for what it says that it is. One that is not there may say so later.
+    /// Asks every peer whether it accepts this node's identity. A peer that is down may still refuse later.
     pub(crate) async fn greet(&self) -> crate::Result<()> {
         let greetings = join_all(self.ways.values().map(|way| way.urgent.call(HELLO, Bytes::new())));
         let (answers, is_the_only_one) = join(greetings, self.check_no_twin()).await;
@@ -100,8 +100,9 @@ impl Tonic {
         is_the_only_one
     }
 
-    /// A copy of a node's directory passes for that node everywhere, and would vote beside it. But where the others look for this node, the
-    /// original answers. Not every network lets a node reach its own address: no answer says nothing.
+    /// Checks that no other process runs as this node. A copy of a data directory is accepted everywhere as the
+    /// original, and would vote alongside it, but the original answers at the node's advertised address. Not every
+    /// network lets a node reach its own address, so a missing response proves nothing.
     async fn check_no_twin(&self) -> crate::Result<()> {
         let Some(own) = self.us.nodes().iter().find(|one| one.node == self.us.node()) else { return Ok(()) };
         match Line::to(&self.us, own.node, &own.address)?.call(HELLO, Bytes::new()).await {
@@ -110,13 +111,13 @@ impl Tonic {
         }
     }
 
-    /// A question of the parts above.
+    /// Sends an opaque request on behalf of a higher layer.
     pub(crate) async fn question(&self, to: NodeId, question: Bytes) -> Result<Bytes, Status> {
         let way = self.ways.get(&to).ok_or_else(|| Status::not_found(format!("node {to} is no other one of these")))?;
         way.bulk.call(QUESTION, question).await
     }
 
-    /// One question, one answer.
+    /// Makes one election or transfer call and decodes its response.
     fn ask<T: Send + 'static>(&self, to: Replica, ask: &Ask, decode: fn(&[u8]) -> Result<T, Malformed>) -> Answer<T> {
         let Some(way) = self.ways.get(&to.node) else { return nobody(to) };
         let (line, ask) = (way.urgent.clone(), ask.encode(to.shard));
@@ -216,7 +217,7 @@ impl Transport for Tonic {
     }
 }
 
-/// Whether a node will never take this one.
+/// Whether the status means that the peer will never accept this node.
 pub(super) fn is_refusal(status: &Status) -> bool {
     matches!(status.code(), Code::FailedPrecondition | Code::PermissionDenied | Code::InvalidArgument)
 }
@@ -254,7 +255,7 @@ impl Line {
         Ok(Line { us: us.clone(), to, address: address.to_string(), channel })
     }
 
-    /// Why there will never be a connection, if that is known.
+    /// The reason why a connection can never succeed, if one can be found.
     async fn refusal(&self) -> Option<String> {
         knock::refusal(&self.address, server_name(self.to), self.us.tls()).await
     }
@@ -277,7 +278,7 @@ impl Line {
         Ok(grpc)
     }
 
-    /// A question and its answer.
+    /// Makes a unary call.
     pub(super) async fn call(&self, path: &'static str, message: Bytes) -> Result<Bytes, Status> {
         let answered = async {
             let mut grpc = self.ready().await?;
@@ -309,7 +310,7 @@ impl Line {
     }
 }
 
-/// What arrives through a channel, as a stream.
+/// Adapts a channel receiver to a stream.
 pub(super) fn received<T: Send + 'static>(receiver: tokio::sync::mpsc::Receiver<T>) -> impl Stream<Item = T> + Send {
     stream::unfold(receiver, async |mut receiver| Some((receiver.recv().await?, receiver)))
 }

@@ -1,7 +1,7 @@
-//! How a connection to another node is begun.
+//! Opens TCP connections to peers, with overlapping attempts.
 //!
-//! What always holds: a network that is whole again is noticed within [`AGAIN`], where TCP by itself asks once a second; one that is only slow
-//! is waited for.
+//! Invariants: a healed network is noticed within [`AGAIN`], whereas TCP alone retries once a second. Earlier attempts
+//! stay open, so a network that is only slow still connects.
 
 use std::io;
 use std::task::{Context, Poll};
@@ -18,11 +18,11 @@ use super::CONNECT_LIMIT;
 use super::gathering::Gathering;
 use crate::runtime;
 
-/// Without an answer for so long another try begins beside those before: once a beat.
+/// After this long without a response (one heartbeat interval), another attempt starts alongside the earlier ones.
 const AGAIN: Duration = Duration::from_millis(200);
 const TRIES: u32 = (CONNECT_LIMIT.as_millis() / AGAIN.as_millis()) as u32;
 
-/// Makes sockets to an address, `host:port`.
+/// Connects to a `host:port` address.
 pub(super) struct Dialer(pub(super) String);
 
 impl Service<Uri> for Dialer {
@@ -42,7 +42,7 @@ impl Service<Uri> for Dialer {
     }
 }
 
-/// What the first try comes to that comes to anything; a refusal is an answer too.
+/// Returns the result of the first attempt to finish, even if it is a refusal.
 fn first_answered<F: Future>(attempt: impl FnMut(u32) -> F) -> impl Future<Output = F::Output> {
     let in_turn = |(attempt, turn): (F, u32)| {
         Box::pin(async move {

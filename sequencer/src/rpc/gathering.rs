@@ -1,10 +1,11 @@
-//! A socket between nodes whose writes wait until everything has run that can, and then leave as one.
+//! Write coalescing for sockets between nodes: writes wait until all runnable tasks have run, and are then sent
+//! together.
 //!
-//! HTTP/2 writes whenever one of its streams has a message: a round of a few shards was nine system calls an entry, and as many wake-ups of the
-//! other side (benches/README.md, "Single messages").
+//! HTTP/2 writes whenever one of its streams has a message. With a few shards, that cost nine system calls per entry
+//! and as many wakeups of the peer (benches/README.md, "Single messages").
 //!
-//! What always holds: bytes leave in their order, and none waits for a timer; at most twice [`GATHERED_BYTES_MAX`] are held; when the socket is
-//! dropped what was written still leaves, unless the other side does not read it.
+//! Invariants: bytes are sent in order and never wait for a timer. At most twice [`GATHERED_BYTES_MAX`] bytes are
+//! buffered. Bytes written before the socket is dropped are still sent, unless the peer does not read them.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -18,19 +19,20 @@ use tokio::net::tcp::OwnedReadHalf;
 use tokio::sync::oneshot;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
-/// A few full entries: with more a system call would be no smaller a part of the cost.
+/// Room for a few full entries. A larger buffer would not make system calls a smaller share of the cost.
 const GATHERED_BYTES_MAX: usize = 256 << 10;
-/// For last words, such as why a certificate is refused.
+/// Time allowed after a drop to flush final bytes, such as the reason for refusing a certificate.
 const LINGER: Duration = Duration::from_secs(1);
-/// Bytes that the other machine has not taken for so long end the connection. TCP sends again after 0.2, 0.6, 1.4 and 3 s: behind a network that
-/// came and went entries would wait for the last of these, while beats on their own connection keep anybody else from leading.
+/// The connection fails if sent bytes go unacknowledged for this long. TCP retransmits after 0.2, 0.6, 1.4 and 3 s.
+/// After a brief outage, entries would otherwise wait for the last of these, while heartbeats on their own connection
+/// keep any other node from leading.
 #[cfg(target_os = "linux")]
 const UNTAKEN_LIMIT: Duration = Duration::from_millis(800);
 
-/// The socket.
+/// A TCP socket that coalesces writes.
 pub(super) struct Gathering {
     read: OwnedReadHalf,
-    /// To the task that has the other half.
+    /// A pipe to the task that owns the socket's write half.
     write: DuplexStream,
     info: TcpConnectInfo,
     _there: oneshot::Sender<()>,
@@ -46,7 +48,7 @@ impl Gathering {
         let (there, gone) = oneshot::channel();
         tokio::spawn(async move {
             tokio::select! {
-                // Whoever writes next hears that it has failed.
+                // The next write reports any failure.
                 _ = pass_on(written, leaving) => {}
                 () = gone.then(|_| tokio::time::sleep(LINGER)) => {}
             }
@@ -101,7 +103,7 @@ impl AsyncWrite for Gathering {
     }
 }
 
-/// As of TCP: that is where tonic looks for a caller's certificates.
+/// Reports TCP connection info, which is where tonic looks for a caller's certificates.
 impl Connected for Gathering {
     type ConnectInfo = TcpConnectInfo;
 

@@ -20,24 +20,25 @@ const OF_KEY: &str = "skein-node-key";
 /// A node as the others know it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterNode {
-    /// Its number in the cluster.
+    /// Its node id.
     pub node: NodeId,
     /// Where the others reach it, `host:port`.
     pub address: String,
-    /// Drawn when its data directory was made: two directories are never the same node, whatever number they are given.
+    /// A random key generated with its data directory, so that two directories are never taken for the same node, even
+    /// with the same id.
     pub key: u128,
 }
 
-/// What a node needs to open its shards among others.
+/// The configuration that a node needs to open its shards in a cluster.
 #[derive(Clone, Debug)]
 pub struct Peering {
-    /// The cluster: the history it was founded with.
+    /// The cluster's id: the history id with which it was bootstrapped.
     pub cluster: HistoryId,
     /// This node.
     pub node: NodeId,
-    /// All of them, this one included. Every shard has a replica on each.
+    /// All nodes, including this one. Every shard has a replica on each.
     pub nodes: Vec<ClusterNode>,
-    /// None: nodes speak plainly, and are believed what they say of themselves.
+    /// With `None`, nodes use plaintext and their claimed identities are trusted.
     pub tls: Option<PeerTls>,
 }
 
@@ -45,7 +46,7 @@ pub struct Peering {
 #[derive(Clone, Debug)]
 pub(crate) struct Us {
     peering: Peering,
-    /// Drawn at every start: a copy of a data directory has everything else.
+    /// A random value for each start. It distinguishes this process from one that runs on a copy of its data directory.
     life: u128,
     level: NodeLevel,
 }
@@ -63,7 +64,7 @@ impl Us {
         &self.level
     }
 
-    /// What this process answers a greeting with, and no other.
+    /// The value, unique to this process, with which it answers a greeting.
     pub(super) fn life(&self) -> Bytes {
         Bytes::copy_from_slice(&self.life.to_le_bytes())
     }
@@ -90,7 +91,7 @@ impl Us {
         self.peering.nodes.iter().filter(|other| other.node != self.peering.node)
     }
 
-    /// All of them.
+    /// The ids of all nodes.
     pub(crate) fn voters(&self) -> Vec<NodeId> {
         self.peering.nodes.iter().map(|one| one.node).collect()
     }
@@ -137,7 +138,7 @@ impl Us {
         }
     }
 
-    /// Who calls, as it says itself.
+    /// Checks the identity that the caller claims in the metadata.
     fn check(&self, metadata: &MetadataMap) -> Result<NodeId, Status> {
         Stated::check(self.level.get(), metadata)?;
         let (cluster, ours) = (hexadecimal(metadata, OF_CLUSTER)?, self.peering.cluster.0);

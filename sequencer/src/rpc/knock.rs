@@ -1,6 +1,6 @@
-//! Why a node that is there cannot be talked to: asked over a connection of its own, because HTTP/2 only says that there is none.
+//! Diagnoses a failed peer connection. Opens a separate connection, because the HTTP/2 error hides the cause.
 //!
-//! What always holds: only what will not change by itself is a reason; whoever is not there, or does not answer, may come yet.
+//! Invariant: only permanent causes are reported. A peer that is down or silent may still come up.
 
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -11,9 +11,9 @@ use tokio_rustls::TlsConnector;
 use super::CONNECT_LIMIT;
 use super::PeerTls;
 
-/// What HTTP/2 begins with.
+/// The HTTP/2 connection preface.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// What an alert of TLS begins with; a frame of HTTP/2 begins with its length, whose first byte is 0 here.
+/// First byte of a TLS alert. An HTTP/2 frame starts with its length, whose first byte is 0 here.
 const TLS_ALERT: u8 = 0x15;
 
 /// The reason for which the node at an address will never talk to this one, if there is one.
@@ -28,7 +28,7 @@ pub(super) async fn refusal(address: &str, name: ServerName<'static>, tls: Optio
     timeout(CONNECT_LIMIT * 2, knocked).await.ok().flatten()
 }
 
-/// With TLS 1.3 the caller hears what the other end thinks of its certificate only when it reads.
+/// With TLS 1.3, a client learns that its certificate was rejected only when it reads.
 async fn of_tls(socket: TcpStream, name: ServerName<'static>, tls: &PeerTls) -> Option<String> {
     let mut stream = match TlsConnector::from(tls.client()).connect(name.clone(), socket).await {
         Ok(stream) => stream,

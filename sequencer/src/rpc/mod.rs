@@ -1,16 +1,20 @@
-//! Replicas reach each other over the network: calls and streams of tonic whose messages are drawn in `codec/`.
+//! RPC between nodes, using tonic calls and streams. The message encodings are in `codec/`.
 //!
 //! ```text
 //!   connection   carries                                            stream or call
-//!   bulk         entries, proposals and their answers               a stream a shard, one for all proposals
-//!                questions of the parts above                       calls
-//!   urgent       votes, transfers of the lead, beats, the time      calls, one stream for the beats of all shards
-//!   segments     what replicas lack that are far behind             calls, one at a time
+//!   bulk         entries, proposals and their responses             one stream per shard, one for all proposals
+//!                requests of higher layers                          calls
+//!   urgent       votes, leadership transfers, heartbeats, time      calls, one stream for all shards' heartbeats
+//!   segments     catch-up data for replicas that are far behind     calls, one at a time
 //! ```
 //!
-//! What always holds: a beat or a vote never waits behind entries; every message and every number of them has a limit; every call has
-//! a deadline, and a connection whose other end says nothing, or takes nothing, is closed; whoever is not a node of this cluster is refused before a
-//! byte of what it sends is looked at; with certificates both ends know which node the other one is ([`tls`]).
+//! Invariants:
+//!
+//! - A heartbeat or vote never waits behind entries.
+//! - Messages are bounded in size and in number.
+//! - Every call has a deadline, and a connection is closed if the peer stops sending or reading.
+//! - A caller that is not a node of this cluster is refused before any of its payload is read.
+//! - With certificates, both ends know which node the other is ([`tls`]).
 
 mod appends;
 mod beats;
@@ -46,19 +50,19 @@ pub use register::{Applicant, Register};
 pub(crate) use server::Answering;
 pub use tls::PeerTls;
 
-/// A request for entries carries about 1 MiB, or one entry that is larger: no entry is as large as this.
+/// Maximum message size. An append carries about 1 MiB, or a single larger entry, and no entry is this large.
 const MESSAGE_BYTES_MAX: usize = 8 << 20;
-/// What one stream may have on its way that nobody has read.
+/// Flow-control window: the unread bytes allowed in flight on one stream.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
-/// The same of all streams of a connection.
+/// Flow-control window for all streams of a connection together.
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// How long connecting may take.
 const CONNECT_LIMIT: Duration = Duration::from_secs(1);
-/// An end that says nothing for so long is asked whether it is there.
+/// Idle time before a keep-alive ping.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
-/// It has so long to answer.
+/// Timeout for the response to a keep-alive ping.
 const KEEP_ALIVE_LIMIT: Duration = Duration::from_secs(2);
-/// Between two tries to open a stream to a node that is not there.
+/// Delay between attempts to open a stream to an unreachable node.
 const BACK_OFF: Duration = Duration::from_millis(200);
 
 const HELLO: &str = "/skein.Peer/Hello";

@@ -1,15 +1,15 @@
-//! Places in a cluster: given out by the first node until all are taken, asked for by the others.
+//! Cluster bootstrap: the first node assigns node ids ("places") to joining nodes until all are taken.
 //!
 //! ```text
-//! first node          another                          what is durable by then
-//!    |  <--- applicant ---  |                             the applicant's key, there
-//!    |  ---- register --->  |                             its place, at the first node
-//!    |        ...           |  asks again and again
-//!    |  ---- register --->  |  complete: each writes it down, and starts as a node of a cluster does
+//! first node          joining node                     durable by then
+//!    |  <--- applicant ---  |                             the applicant's key, on the joining node
+//!    |  ---- register --->  |                             its node id, on the first node
+//!    |        ...           |  keeps polling
+//!    |  ---- register --->  |  complete: each node stores the list and starts as a cluster member
 //! ```
 //!
-//! What always holds: a place is kept before anybody is told of it. A node of a complete cluster still tells its own nodes the list, for
-//! one of them may have been down when it became complete.
+//! Invariants: an assignment is stored before anyone is told of it. A node of a complete cluster still serves the list
+//! to members, because one may have been down when it was completed.
 
 use std::sync::Arc;
 
@@ -34,10 +34,10 @@ use crate::{Level, Result, SystemClock, runtime};
 /// A list of nodes and addresses is small.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
-/// Keeps a list that has changed, for good.
+/// Stores a changed node list durably.
 type Keep = dyn Fn(&Register) -> std::io::Result<()> + Send + Sync;
 
-/// Gives out places to other nodes. Cheap to clone.
+/// Assigns node ids to joining nodes. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Places(Arc<Inner>);
 
@@ -53,7 +53,7 @@ impl Places {
         Places(Arc::new(Inner { register: Mutex::new(register), common, keep, changed: Notify::new() }))
     }
 
-    /// Those of a cluster that runs: all are taken.
+    /// The list of a running cluster, in which all ids are taken.
     pub(crate) fn taken(peering: &Peering, shards: u16) -> Places {
         let (cluster, nodes) = (peering.cluster, peering.nodes.clone());
         let register = Register { cluster, shards, wanted: nodes.len() as u16, nodes, level: Level::FIRST };
@@ -110,8 +110,8 @@ impl Places {
     }
 }
 
-/// Gives out the places of a new cluster, of which this is node `node`, until all are taken; each change of the list is given to `keep` before
-/// anybody hears of it.
+/// Assigns the node ids of a new cluster until all are taken. `node` is this node's id. Each change to the list is
+/// passed to `keep` before any other node learns of it.
 pub async fn give_places(
     listener: TcpListener,
     register: Register,
@@ -130,16 +130,16 @@ pub async fn give_places(
     Ok(complete)
 }
 
-/// Why a node gives no place.
+/// The reason why a join request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NoPlace {
-    /// It is not there, or does not answer: perhaps later.
+    /// The node is down or did not respond. A retry may succeed.
     Unreachable(String),
-    /// It has said why not.
+    /// The node refused, for this reason.
     Refused(String),
 }
 
-/// Asks the node at an address for a place in its cluster, or for the list once more.
+/// Asks the node at `address` to join its cluster, or to send the node list again.
 pub async fn ask_for_place(
     address: &str,
     who: &Applicant,

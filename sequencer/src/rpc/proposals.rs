@@ -1,7 +1,8 @@
-//! Proposals to one node: one stream for all shards, answers by number. What waits leaves together: a message costs more than what is in it.
+//! Forwards proposals to one peer, on one stream for all shards, and matches responses by number. Queued proposals are
+//! batched, because a message costs more than its contents.
 //!
-//! What always holds: they leave in the order in which they were given; what is on its way when the stream breaks is answered with an
-//! error and never sent again, because what became of it is unknown.
+//! Invariants: proposals are sent in the order submitted. Those in flight when the stream breaks fail and are never
+//! resent, because their outcome is unknown.
 
 use std::collections::HashMap;
 
@@ -17,31 +18,31 @@ use crate::codec::proposals::{HandedBack, HandedOver, decode_proposal_answers, e
 use crate::raft::network::{Answer, Replica, RpcError, unreachable};
 use crate::runtime;
 
-/// Proposals that wait to leave for one node.
+/// Maximum proposals queued for one peer.
 const WAITING_MAX: usize = 4096;
-/// Proposals that have left and are not answered.
+/// Maximum proposals sent and not yet answered.
 pub(super) const IN_FLIGHT_MAX: usize = 4096;
-/// Messages between us and the connection.
+/// Maximum messages queued for the connection.
 const LEAVING_MAX: usize = 64;
-/// Proposals of one message, which ends soon after this many bytes.
+/// Maximum proposals per message, and the size in bytes after which no more are added.
 const TOGETHER_MAX: usize = 1024;
 const TOGETHER_BYTES: usize = 256 << 10;
 
-/// The way of proposals to one node.
+/// The proposal sender for one peer.
 pub(super) struct Proposals {
     line: Line,
-    /// None until there is a first one: whoever only listens opens nothing.
+    /// `None` until the first proposal, so a node that only receives opens no stream.
     queue: Mutex<Option<mpsc::Sender<Sent>>>,
 }
 
-/// One on its way.
+/// A queued proposal.
 struct Sent {
     to: Replica,
     bytes: Bytes,
     answer: oneshot::Sender<Result<Bytes, RpcError>>,
 }
 
-/// Those that have left, by number.
+/// Proposals awaiting a response, by number.
 type InFlight = HashMap<u64, (Replica, oneshot::Sender<Result<Bytes, RpcError>>)>;
 
 impl Proposals {
@@ -49,7 +50,7 @@ impl Proposals {
         Proposals { line, queue: Mutex::default() }
     }
 
-    /// Takes its place in the queue at once.
+    /// Queues the proposal immediately, without waiting to be polled.
     pub(super) fn propose(&self, to: Replica, bytes: Bytes) -> Answer<Bytes> {
         let (answer, answered) = oneshot::channel();
         let sent = self.queue().try_send(Sent { to, bytes, answer });
@@ -106,7 +107,8 @@ struct Stream {
 }
 
 impl Stream {
-    /// Until it breaks, or nobody can send any more and all is answered. Nothing waits when this returns.
+    /// Runs the stream until it breaks, or until all senders are gone and every proposal is answered. `waiting` is
+    /// empty on return.
     async fn carry(mut self, waiting: &mut Vec<Sent>, queue: &mut mpsc::Receiver<Sent>) {
         let mut is_over = false;
         while !is_over || !self.in_flight.is_empty() || !waiting.is_empty() {
@@ -124,7 +126,7 @@ impl Stream {
                 },
                 came = queue.recv_many(waiting, TOGETHER_MAX), if !has_more && !is_over => {
                     is_over = came == 0;
-                    // Whoever is about to hand something over comes along.
+                    // Yield, so that tasks about to submit a proposal can join this batch.
                     runtime::yield_now().await;
                     while waiting.len() < TOGETHER_MAX && let Ok(sent) = queue.try_recv() {
                         waiting.push(sent);
@@ -134,7 +136,7 @@ impl Stream {
         }
     }
 
-    /// A message with the first of those that wait.
+    /// Numbers the first waiting proposals and encodes them as one message.
     fn number(&mut self, waiting: &mut Vec<Sent>) -> Bytes {
         let mut bytes = 0;
         let fitting = waiting.iter().take_while(|sent| {

@@ -1,6 +1,6 @@
-//! What the parts above ask of each other, from node to node: bytes whose meaning is theirs.
+//! Opaque requests between nodes, on behalf of higher layers.
 //!
-//! What always holds: who asks is a node of this cluster; an answer comes within the limit of a call, or an error.
+//! Invariants: the caller is a node of this cluster. It gets a response or an error within the call timeout.
 
 use std::sync::{Arc, OnceLock};
 
@@ -8,15 +8,15 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use tonic::Status;
 
-/// Answers a question, or says in words why not.
+/// A handler that returns a response or a human-readable error.
 pub type Answers = dyn Fn(Bytes) -> BoxFuture<'static, Result<Bytes, String>> + Send + Sync;
 
-/// Where questions of other nodes go. Cheap to clone.
+/// Holds the handler for requests from other nodes. Cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct Questions(Arc<OnceLock<Box<Answers>>>);
 
 impl Questions {
-    /// They are answered from now on; the first one who says that keeps it.
+    /// Installs the handler. Only the first call has an effect.
     pub(crate) fn answer_with(&self, answers: Box<Answers>) {
         let _ = self.0.set(answers);
     }

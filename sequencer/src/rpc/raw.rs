@@ -1,4 +1,4 @@
-//! Messages are bytes: what they say is the business of `codec/`.
+//! A pass-through tonic codec. Messages are raw bytes, which `codec/` interprets.
 
 use bytes::{Buf, BufMut, Bytes};
 use tonic::Status;

@@ -1,46 +1,46 @@
-//! Who has which number in a cluster that is being founded: the first node keeps this list and gives out places, until all are taken.
+//! The node list of a cluster being bootstrapped. The first node maintains it and assigns ids until all are taken.
 //!
-//! What always holds: a number is one data directory's, which is known by its key; nobody else gets it, and whoever asks again gets
-//! the same. With certificates it is the certificate that says which number a node can have.
+//! Invariants: an id belongs to one data directory, identified by its key. No other directory gets it, and a repeated
+//! request gets the same id. With TLS, the certificate determines which id a node can have.
 
 use logstore::id::{HistoryId, NodeId};
 
 use super::ClusterNode;
 use crate::Level;
 
-/// The list.
+/// A cluster's initial node list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Register {
     /// The cluster's history.
     pub cluster: HistoryId,
-    /// Shards it begins with.
+    /// The initial number of shards.
     pub shards: u16,
-    /// Nodes it begins with.
+    /// The initial number of nodes.
     pub wanted: u16,
-    /// Those that have a place.
+    /// The nodes that have been assigned an id.
     pub nodes: Vec<ClusterNode>,
     /// The level it begins at: the highest that all its founders know.
     pub level: Level,
 }
 
-/// What a node says that wants a place.
+/// A node's request to join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applicant {
-    /// Of its data directory.
+    /// The key of its data directory.
     pub key: u128,
     /// Where the others are to reach it, `host:port`.
     pub address: String,
-    /// Names what all nodes of a cluster have to have in common: their keys for tokens.
+    /// Identifies the token keys, which all nodes of a cluster must share.
     pub common: String,
 }
 
 impl Register {
-    /// Whether all that the cluster begins with are there.
+    /// Whether all initial nodes have joined.
     pub fn is_complete(&self) -> bool {
         self.nodes.len() >= usize::from(self.wanted)
     }
 
-    /// The node of a data directory.
+    /// The id of the node whose data directory has this key.
     pub fn node(&self, key: u128) -> Option<NodeId> {
         self.nodes.iter().find(|one| one.key == key).map(|one| one.node)
     }
@@ -57,7 +57,7 @@ impl Register {
         Ok(true)
     }
 
-    /// Gives a place, or says why there is none; `true`: the list has changed.
+    /// Assigns an id, or returns the reason for refusing. `Ok(true)` means that the list changed.
     pub(crate) fn enter(&mut self, who: &Applicant, may_be: impl Fn(NodeId) -> bool) -> Result<bool, String> {
         let known = self.nodes.iter().position(|one| one.key == who.key);
         if known.is_some_and(|at| self.nodes[at].address == who.address) {
@@ -71,7 +71,7 @@ impl Register {
             return Err(format!("node {} is at {} already, with another data directory", there.node, there.address));
         }
         match known {
-            // Nobody was told of the old one: lists are given to nodes once they are complete.
+            // No node uses the old address, because nodes adopt the list only once it is complete.
             Some(at) => self.nodes[at].address = who.address.clone(),
             None => {
                 let node = self.free(may_be)?;
@@ -82,7 +82,7 @@ impl Register {
         Ok(true)
     }
 
-    /// A number that nobody has.
+    /// Finds an unassigned id that `may_be` allows.
     fn free(&self, may_be: impl Fn(NodeId) -> bool) -> Result<NodeId, String> {
         let possible: Vec<_> = (1..=u64::from(self.wanted)).map(NodeId).filter(|node| may_be(*node)).collect();
         let free = possible.iter().find(|node| self.nodes.iter().all(|one| one.node != **node));

@@ -1,7 +1,7 @@
-//! Segments to one node: pieces of them, for all shards, one after the other.
+//! Sends segment chunks to one peer, one at a time across all shards.
 //!
-//! What always holds: they have a connection of their own, so that nothing waits behind them; one piece is on its way to a node at a time,
-//! however many of its replicas are behind, and no more in a second than others can spare of the disk and the network.
+//! Invariants: chunks have their own connection, so nothing else waits behind them. Only one is in flight to a peer,
+//! however many of its replicas are behind. The rate is limited to leave disk and network capacity for other work.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +15,10 @@ use crate::codec::catch_up::{decode_wants, encode_sent};
 use crate::raft::catch_up::{Sent, Wants};
 use crate::raft::network::{Answer, Replica, unreachable};
 
-/// To one node. A disk that others wait for writes several times as much.
+/// Rate limit per peer. A disk that other work depends on can write several times as much.
 const BYTES_PER_SECOND: u32 = 64 << 20;
 
-/// The way of segments to one node.
+/// The segment sender for one peer.
 #[derive(Clone)]
 pub(super) struct Segments {
     line: Line,

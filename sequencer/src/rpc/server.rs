@@ -1,7 +1,7 @@
-//! The called half: what other nodes ask of this node's replicas.
+//! The RPC server: handles other nodes' requests to this node's replicas.
 //!
-//! What always holds: nothing is taken of somebody who is not a node of this cluster; what does not decode ends its stream, or is
-//! answered with an error, and touches nothing.
+//! Invariants: apart from join requests, nothing is accepted from a caller that is not a node of this cluster. A
+//! message that does not decode ends its stream or gets an error, and has no effect.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -45,27 +45,28 @@ use crate::raft::group::Group;
 use crate::shard::Replicas;
 use crate::{Clock, Malformed};
 
-/// Streams of one node at once: one a shard and a few more.
+/// Maximum concurrent streams from one node, which needs one per shard and a few more.
 const STREAMS_MAX: u32 = 4096;
-/// Beats of one stream that are looked at at once: more than a node has shards.
+/// Maximum heartbeats of one stream handled concurrently: more than a node has shards.
 const BEATS_MAX: usize = 4096;
 /// How long stopping waits for connections to close.
 const STOP_LIMIT: Duration = Duration::from_secs(1);
-/// Answers to beats that leave together.
+/// Maximum heartbeat responses per message.
 const BEAT_ANSWERS_MAX: usize = 1024;
-/// Answers to proposals that leave together: each is a few bytes for a message, and a proposal has some hundred at most.
+/// Maximum proposal responses per message. Each takes a few bytes per command, and a proposal has at most a few hundred
+/// commands.
 const PROPOSAL_ANSWERS_MAX: usize = 256;
 
 type Messages = BoxStream<'static, Result<Bytes, Status>>;
 
-/// Answers other nodes, as long as it lives or until it is stopped.
+/// The running server. It serves peers until it is stopped or dropped.
 pub(crate) struct Answering {
     stop: watch::Sender<bool>,
     task: JoinHandle<()>,
 }
 
 impl Answering {
-    /// From now on.
+    /// Starts serving on `listener`.
     pub(crate) fn start(
         listener: TcpListener,
         us: Arc<Us>,
@@ -84,7 +85,7 @@ impl Answering {
         Answering { stop, task }
     }
 
-    /// Ends every stream and closes every connection: others look for this node anew.
+    /// Ends every stream and closes every connection, so that peers have to reconnect.
     pub(crate) async fn stop(mut self) {
         self.stop.send_replace(true);
         if tokio::time::timeout(STOP_LIMIT, &mut self.task).await.is_err() {
@@ -122,7 +123,7 @@ async fn serve(
         .await
 }
 
-/// Waits until there is nothing to answer any more.
+/// Waits for the stop signal.
 async fn stopped(mut stopping: watch::Receiver<bool>) {
     let _ = stopping.wait_for(|stop| *stop).await;
 }
@@ -138,7 +139,7 @@ struct Called {
     replicas: Replicas,
     questions: Questions,
     places: Places,
-    /// What this node's own clock shows, whatever the others say.
+    /// This node's raw clock, not adjusted to the cluster's median.
     clock: Arc<dyn Clock>,
     stopping: watch::Receiver<bool>,
 }
@@ -181,7 +182,7 @@ impl Service<http::Request<Body>> for Called {
     }
 }
 
-/// A way to take a stream of messages.
+/// Adapts a streaming handler to tonic, and authenticates the caller.
 struct Taking<F>(Called, F);
 
 impl<F, T> StreamingService<Bytes> for Taking<F>
@@ -205,7 +206,7 @@ where
     }
 }
 
-/// The way to answer whoever is not one of us yet.
+/// Handles join requests, whose callers are not cluster members yet.
 struct Joined(Called);
 
 impl UnaryService<Bytes> for Joined {
@@ -226,7 +227,7 @@ impl UnaryService<Bytes> for Joined {
     }
 }
 
-/// A way to answer a question.
+/// Adapts a unary handler to tonic, and authenticates the caller.
 struct Asked<F>(Called, F);
 
 impl<F, T> UnaryService<Bytes> for Asked<F>
@@ -252,9 +253,9 @@ impl Called {
         self.replicas.group(shard).ok_or_else(|| Status::unavailable(format!("shard {shard} is not here, or not yet")))
     }
 
-    /// Entries for one shard; the first message says which.
+    /// Handles a stream of appends for one shard, which the first message identifies.
     async fn append(self, mut messages: Streaming<Bytes>) -> Result<Messages, Status> {
-        // Answered at once: the caller sends when it knows that it is heard.
+        // Return the stream at once, because the caller sends only after it knows that the stream is open.
         let opened = async move {
             let Some(first) = messages.next().await else { return stream::empty().boxed() };
             match self.appends(first, messages) {
@@ -277,7 +278,7 @@ impl Called {
         Ok(answers.boxed())
     }
 
-    /// Whoever gets here is one of us, or takes itself for this very node.
+    /// Handles a greeting. The caller is a cluster member, or believes that it is this very node.
     async fn greeted(self, _: Bytes) -> Result<Bytes, Status> {
         Ok(self.us.life())
     }
@@ -316,27 +317,27 @@ impl Called {
         }
     }
 
-    /// What a node that starts has acknowledged here, and what is here. Answered before anything here runs, for nodes that start together wait
-    /// for it.
+    /// Returns what a starting node has acknowledged to this one, and this node's own position. Served before the local
+    /// shards run, because nodes that start together wait for each other's responses.
     async fn acknowledged(self, bytes: Bytes) -> Result<Bytes, Status> {
         let (shard, by) = decode_question(&bytes).map_err(|wrong| malformed(&wrong))?;
         Ok(encode_remembered(self.replicas.remembered(shard, by)))
     }
 
-    /// What a replica here is to have of a leader's segments.
+    /// Handles a catch-up offer or chunk from a leader.
     async fn segments(self, bytes: Bytes) -> Result<Bytes, Status> {
         let (shard, sent) = decode_sent(&bytes).map_err(|wrong| malformed(&wrong))?;
         Ok(encode_wants(&self.group(shard)?.receive_segments(sent).await))
     }
 
-    /// Answers leave when they are there: one group that is slow ages no other's lease.
+    /// Handles heartbeats. Responses are sent as they become ready, so a slow group does not use up another's lease.
     async fn beats(self, messages: Streaming<Bytes>) -> Result<Messages, Status> {
         let beats = frames(messages, |bytes| decode_beats(bytes)).map(stream::iter).flatten();
         let answers = beats.map(move |beat| self.replicas.clone().beat(beat)).buffer_unordered(BEATS_MAX);
         Ok(together(answers, BEAT_ANSWERS_MAX).map(|answers| Ok(encode_beat_answers(&answers))).boxed())
     }
 
-    /// Each is with its proposer before the next one is looked at.
+    /// Handles forwarded proposals. Each is handed to its proposer before the next is read.
     async fn proposals(self, messages: Streaming<Bytes>) -> Result<Messages, Status> {
         let proposals = frames(messages, decode_proposals).map(stream::iter).flatten();
         let answers = proposals.map(move |HandedOver { shard, number, bytes }| {
@@ -364,7 +365,7 @@ impl Replicas {
     }
 }
 
-/// Messages until one does not decode or the stream ends.
+/// Decodes messages until one fails to decode or the stream ends.
 fn frames<T: Send>(
     messages: Streaming<Bytes>,
     decode: impl Fn(&Bytes) -> Result<T, Malformed> + Send,

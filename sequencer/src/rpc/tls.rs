@@ -1,7 +1,6 @@
 //! Mutual TLS between nodes.
 //!
-//! What always holds: both ends show a certificate of the cluster's authority, and each is that of the node it has to be: its name
-//! says which one.
+//! Invariant: both ends present a certificate from the cluster's CA, and the name in each identifies the expected node.
 
 use std::sync::Arc;
 
@@ -17,19 +16,19 @@ use tonic::transport::{Certificate, ClientTlsConfig, Identity, ServerTlsConfig};
 use super::CONNECT_LIMIT;
 use crate::{Error, Result};
 
-/// What a node shows to others, and whom it believes.
+/// A node's certificate and key, and the CA that it trusts.
 #[derive(Clone)]
 pub struct PeerTls {
     ca: Certificate,
     identity: Identity,
     certificates: Vec<CertificateDer<'static>>,
     roots: Arc<RootCertStore>,
-    /// The same once more, for connections of our own.
+    /// The same settings as a rustls config, for connections made without tonic.
     client: Arc<ClientConfig>,
 }
 
 impl PeerTls {
-    /// Of the authority's certificate, a node's and its key, all in PEM.
+    /// Builds the settings from the CA certificate, the node's certificate and its key, all in PEM.
     pub fn new(ca: &[u8], cert: &[u8], key: &[u8]) -> Result<PeerTls> {
         let mut roots = RootCertStore::empty();
         for root in chain("the authority's certificate", ca)? {
@@ -52,20 +51,20 @@ impl PeerTls {
         })
     }
 
-    /// The name that the certificate of a gateway without a core has: it makes no node of it.
+    /// The name in the certificate of a standalone gateway. It does not authenticate its holder as a node.
     pub const GATEWAY_NAME: &str = "gateway.skein";
 
-    /// The name that a node's certificate has, besides those of its machine.
+    /// The name that identifies a node in its certificate, in addition to its host names.
     pub fn name_of(node: NodeId) -> String {
         format!("node-{node}.skein")
     }
 
-    /// Whether others will take this for the certificate of a node.
+    /// Checks that peers will accept this certificate as that of `node`.
     pub fn check_own(&self, node: NodeId) -> Result<()> {
         self.check_own_name(&PeerTls::name_of(node))
     }
 
-    /// Whether they will take it for one with this name.
+    /// Checks that peers will accept this certificate for `name`.
     pub fn check_own_name(&self, name: &str) -> Result<()> {
         let is_no_name = |error| wrong(format!("{name}: {error}"));
         let server_name = ServerName::try_from(name.to_owned()).map_err(|error| is_no_name(error.to_string()))?;
@@ -77,24 +76,24 @@ impl PeerTls {
         verified.map(drop).map_err(|error| wrong(format!("it is not that of {name}: {error}")))
     }
 
-    /// For who calls a node.
+    /// Client settings for calling `node`.
     pub(super) fn calling(&self, node: NodeId) -> ClientTlsConfig {
         self.calling_name(&PeerTls::name_of(node))
     }
 
-    /// For who calls a machine, whichever node it is.
+    /// Client settings for calling a host by name, whichever node it is.
     pub fn calling_name(&self, name: &str) -> ClientTlsConfig {
         let config = ClientTlsConfig::new().ca_certificate(self.ca.clone()).identity(self.identity.clone());
         config.domain_name(name).timeout(CONNECT_LIMIT)
     }
 
-    /// For who is called.
+    /// Server settings.
     pub fn called(&self) -> ServerTlsConfig {
         let config = ServerTlsConfig::new().identity(self.identity.clone()).client_ca_root(self.ca.clone());
         config.timeout(CONNECT_LIMIT)
     }
 
-    /// The same as `calling`, for a connection of our own.
+    /// Client settings for a connection made without tonic.
     pub(super) fn client(&self) -> Arc<ClientConfig> {
         self.client.clone()
     }
@@ -112,7 +111,7 @@ pub(super) fn is_of(certificate: &CertificateDer<'_>, node: NodeId) -> bool {
     parsed.is_ok_and(|parsed| verify_server_name(&parsed, &server_name(node)).is_ok())
 }
 
-/// What a node's certificate has to be valid for.
+/// The server name for which a node's certificate must be valid.
 pub(super) fn server_name(node: NodeId) -> ServerName<'static> {
     ServerName::try_from(PeerTls::name_of(node)).expect("letters, digits, a hyphen and a dot are a name")
 }

@@ -1,13 +1,13 @@
-//! Answers that leave together.
+//! Batches responses that become ready together.
 //!
-//! What always holds: nobody waits for an answer that is not about to be there.
+//! Invariant: a batch never waits for a response that is not about to be ready.
 
 use futures::{Stream, StreamExt, stream};
 
 use crate::runtime;
 
-/// What is ready, at most so many at a time, after everything has run that can: a message costs more than what is in it, and the first who has
-/// an answer is as a rule one of many who were asked together.
+/// Yields batches of up to `most` ready items, after letting all runnable tasks run. A message costs more than its
+/// contents, and the first response is usually one of many that were requested together.
 pub(super) fn together<T: Send>(
     answers: impl Stream<Item = T> + Send,
     most: usize,

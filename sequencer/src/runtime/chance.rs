@@ -7,7 +7,7 @@ use rand::rngs::ThreadRng;
 
 use super::simulation;
 
-/// A generator that belongs to where it was made.
+/// A random number generator, tied to the runtime in which it was created.
 pub enum Chance {
     /// Seeded by the system.
     Thread(ThreadRng),

@@ -1,6 +1,7 @@
-//! What a stage of a message's way takes of the CPU, on whichever threads: counted a batch of entries or a segment at a time, never a message.
+//! Measures the CPU time of each stage of the message path, across threads. It measures per batch of entries or per
+//! segment, never per message.
 //!
-//! What always holds: it is told and nothing else, so a simulation does the same as without.
+//! Invariant: the results only feed metrics, so they do not affect a simulation.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -9,8 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// Of so many tasks one is measured and stands for all: to ask for a thread's time is a system call, and a task may be for a single message.
-/// A prime, so that no rhythm of the work keeps out of its way.
+/// Sampling interval: one task in this many is measured, because reading a thread's CPU time is a system call and a
+/// task may handle just one message. It is prime, so that periodic work cannot evade the sample.
 const ONE_OF: u64 = 17;
 
 /// The CPU time of one stage.
@@ -21,7 +22,7 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
-    /// One of this name; all of one name are added up.
+    /// Creates a stage. Stages with the same name add to the same metric.
     pub(crate) fn new(name: &'static str) -> Stage {
         Stage::counting_in(metrics::counter!("skein_stage_cpu_nanoseconds_total", "stage" => name))
     }
@@ -30,12 +31,12 @@ impl Stage {
         Stage { nanoseconds, tasks: Arc::default() }
     }
 
-    /// Counts what this work takes of its thread.
+    /// Runs `work` and counts its CPU time.
     pub(crate) fn work<T>(&self, work: impl FnOnce() -> T) -> T {
         self.count(1, work)
     }
 
-    /// About the same of work that comes often and waits in between.
+    /// Estimates the CPU time of a frequent async task by sampling.
     pub(crate) async fn task<F: Future>(&self, task: F) -> F::Output {
         // Never the first, which may be the replay of a whole log.
         let is_measured = self.tasks.fetch_add(1, Ordering::Relaxed) % ONE_OF == ONE_OF - 1;
@@ -47,7 +48,7 @@ impl Stage {
         .await
     }
 
-    /// Counts this work as if it had been done so many times.
+    /// Runs `work` and counts its CPU time multiplied by `times`.
     fn count<T>(&self, times: u64, work: impl FnOnce() -> T) -> T {
         let before = thread_ns();
         let done = work();

@@ -1,16 +1,16 @@
-//! What Raft and our own tasks run on: tokio, or a simulation on one thread with a clock of its own.
+//! The runtime for Raft and the sequencer's tasks: tokio, or a single-threaded simulation with a virtual clock.
 //!
-//! | file | says |
+//! | file | provides |
 //! |---|---|
-//! | `task` | tasks and what they end with |
-//! | `time` | instants, sleeping, waiting no longer than |
+//! | `task` | task handles and their results |
+//! | `time` | instants, sleeps and timeouts |
 //! | `chance` | random numbers |
-//! | `watch` | a value that others wait for changes of |
-//! | `cpu` | what a stage takes of the CPU |
-//! | `simulation` | an executor that does the same again when given the same seed |
+//! | `watch` | a watch channel with a deterministic wakeup order |
+//! | `cpu` | CPU time per stage |
+//! | `simulation` | an executor that is deterministic for a given seed |
 //!
-//! What always holds: code above asks nobody else for tasks, time or chance, so that a whole cluster can live on one thread and
-//! its history is a function of a seed. Which of the two it is, is asked when a task, a sleep or a generator is made: inside
+//! Invariant: the code above gets tasks, time and randomness only from here, so a whole cluster can run on one thread,
+//! deterministically from a seed. The runtime is chosen whenever a task, sleep or generator is created: inside
 //! [`Simulation::run`] it is the simulation.
 
 mod chance;
@@ -33,7 +33,7 @@ pub use simulation::{Machine, Simulation};
 pub(crate) use task::Task;
 pub use time::Instant;
 
-/// The runtime as openraft asks for it.
+/// The runtime, as openraft's `AsyncRuntime`.
 #[derive(Debug)]
 pub struct Runtime(Kind);
 
@@ -117,7 +117,7 @@ impl From<Simulation> for Runtime {
     }
 }
 
-/// Whether this is asked inside a simulation.
+/// Whether the caller runs inside a simulation.
 pub(crate) fn is_simulated() -> bool {
     simulation::is_here()
 }
@@ -134,7 +134,8 @@ where
 /// Lets everything run first that is ready to.
 pub(crate) async fn yield_now() {
     if !simulation::is_here() {
-        // A task that wakes itself wakes another worker as well, which finds nothing, or takes the task before anything else has run.
+        // Waking the task by hand would also wake another worker, which finds no work or steals the task before
+        // anything else has run.
         return tokio::task::yield_now().await;
     }
     let mut has_yielded = false;
@@ -153,8 +154,8 @@ pub(crate) async fn sleep(duration: Duration) {
     time::Sleep::until(Instant::now_here() + duration).await;
 }
 
-/// How long until the next whole multiple of `every` since the start. Tasks that look from time to time whether there is something to do wait for
-/// that: waking up costs a process more than what each of them does then.
+/// Time until the next whole multiple of `every` since startup. Polling tasks use this to share wakeups, which cost
+/// more than the work that each of them does.
 pub(crate) fn until_next(every: Duration) -> Duration {
     let passed = Instant::now_here().since_start().as_nanos() % every.as_nanos();
     every - Duration::from_nanos(passed as u64)
@@ -165,7 +166,7 @@ pub(crate) async fn within<F: Future>(limit: Duration, future: F) -> Option<F::O
     time::Timeout::new(Instant::now_here() + limit, future).await.ok()
 }
 
-/// Runs blocking work off the async workers. In a simulation it is done in one step, some time later.
+/// Runs blocking work off the async workers. In a simulation it runs in one step after a random delay.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     if simulation::is_here() {
         sleep(simulation::work_takes()).await;
@@ -174,7 +175,7 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
 }
 
-/// Drops what takes time to drop off the async workers, where there are any.
+/// Drops an expensive value on a blocking thread, if there is a tokio runtime.
 pub(crate) fn drop_elsewhere<T: Send + 'static>(rest: Option<T>) {
     if let Some(rest) = rest
         && let Ok(threads) = tokio::runtime::Handle::try_current()

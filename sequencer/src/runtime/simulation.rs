@@ -1,8 +1,8 @@
-//! Several machines on one thread: what happens is a function of a seed.
+//! A deterministic executor that simulates several machines on one thread.
 //!
-//! What always holds: one task runs at a time; which of those that could run is next, and how long things take, is drawn from the
-//! seed; the clock moves only when nothing can run, to the moment that somebody waits for. A machine that loses power loses its
-//! tasks at once, in the order in which they were started.
+//! Invariants: one task runs at a time. The choice of the next task and all durations are drawn from the seed. The
+//! clock advances only when no task can run, and then to the next timer. A machine that loses power loses all its tasks
+//! at once, in the order in which they were started.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use super::task::Task;
 use super::time::Instant;
 
-/// What blocking work takes at most.
+/// Maximum simulated duration of blocking work.
 const WORK_TAKES_MAX: Duration = Duration::from_millis(2);
 
 /// A machine of a simulation. Tasks belong to the machine of the task that started them.
@@ -30,17 +30,17 @@ const WORK_TAKES_MAX: Duration = Duration::from_millis(2);
 pub struct Machine(pub u64);
 
 impl Machine {
-    /// Where what is simulated is watched from; it never loses power.
+    /// The machine from which the simulation is observed. It never loses power.
     pub const OUTSIDE: Machine = Machine(0);
 }
 
-/// An executor with its own clock and its own chance.
+/// An executor with a virtual clock and a seeded random number generator.
 pub struct Simulation(Rc<World>);
 
 struct World {
     ready: Arc<Ready>,
     tasks: RefCell<BTreeMap<TaskId, Started>>,
-    /// By the moment they wait for, and the order in which they came.
+    /// Ordered by deadline, then by registration.
     timers: RefCell<BTreeMap<(Instant, u64), Waker>>,
     now: Cell<Instant>,
     chance: RefCell<SmallRng>,
@@ -54,7 +54,7 @@ struct TaskId(u64);
 
 struct Started {
     machine: Machine,
-    /// Out while it runs.
+    /// `None` while the task is being polled.
     future: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     waker: Waker,
 }
@@ -85,7 +85,7 @@ impl Wake for TaskWaker {
 }
 
 impl Simulation {
-    /// One that does the same again when given the same seed.
+    /// Creates a simulation. The same seed gives the same run.
     pub fn new(seed: u64) -> Simulation {
         Simulation(Rc::new(World {
             ready: Arc::default(),
@@ -98,16 +98,16 @@ impl Simulation {
         }))
     }
 
-    /// Runs until `future` is done. What it has started goes on with the next run.
+    /// Runs until `future` completes. Tasks that it spawned continue in the next run.
     ///
     /// # Panics
-    /// When nothing can ever happen any more and `future` is not done, when a task panics, and inside another simulation.
+    /// Panics on a deadlock before `future` completes, if a task panics, or if called inside another simulation.
     pub fn run<F: Future>(&self, future: F) -> F::Output {
         let _inside = Inside::enter(&self.0);
         self.0.run(future)
     }
 
-    /// Takes the power from a machine: its tasks are gone at once.
+    /// Cuts a machine's power, dropping all its tasks at once.
     pub fn cut_power(machine: Machine) {
         here().drop_tasks(|task| task.machine == machine);
     }
@@ -120,29 +120,29 @@ impl Simulation {
         here().start(machine, Box::pin(future));
     }
 
-    /// Waits, as the clock of the simulation goes.
+    /// Sleeps in virtual time.
     pub async fn sleep(duration: Duration) {
         SimulatedSleep::until(now() + duration).await;
     }
 
-    /// Since the simulation began.
+    /// The virtual time since the simulation began.
     pub fn elapsed() -> Duration {
         now().since_start()
     }
 
-    /// The next number of the simulation's chance.
+    /// The next number from the simulation's generator.
     pub fn draw() -> u64 {
         draw()
     }
 
-    /// The machine of the task that asks.
+    /// The machine of the calling task.
     pub fn machine() -> Machine {
         here().machine.get()
     }
 }
 
 impl Drop for Simulation {
-    /// What its tasks hold may ask for the time, or start others, when it goes.
+    /// Drops the tasks inside the simulation, because their destructors may read the time or spawn tasks.
     fn drop(&mut self) {
         if !is_here() {
             let _inside = Inside::enter(&self.0);
@@ -175,7 +175,7 @@ impl World {
         }
     }
 
-    /// One of those that can run.
+    /// Picks a runnable task at random.
     fn next(&self) -> Option<TaskId> {
         let mut ready = self.ready.0.lock();
         if ready.is_empty() {
@@ -208,7 +208,7 @@ impl World {
         Some((task.future.take()?, task.waker.clone(), task.machine))
     }
 
-    /// To the next moment that somebody waits for.
+    /// Advances the clock to the next timer and fires it. Returns false if there is none.
     fn advance(&self) -> bool {
         let mut timers = self.timers.borrow_mut();
         let Some(((due, _), waker)) = timers.pop_first() else { return false };
@@ -229,17 +229,17 @@ impl World {
         Waker::from(Arc::new(TaskWaker { id, ready: self.ready.clone() }))
     }
 
-    /// In the order in which they were started.
+    /// Drops the matching tasks, in the order in which they were started.
     fn drop_tasks(&self, is_hit: impl Fn(&Started) -> bool) {
         let hit: Vec<TaskId> = self.tasks.borrow().iter().filter(|(_, task)| is_hit(task)).map(|(id, _)| *id).collect();
         for id in hit {
-            // Dropped outside the borrow: what it holds may start or wake others.
+            // Drop outside the borrow, because destructors may spawn or wake other tasks.
             let lost = self.tasks.borrow_mut().remove(&id);
             drop(lost);
         }
     }
 
-    /// From 1 on: [`MAIN`] is no other's.
+    /// Returns a unique number, starting at 1 so that it never collides with [`MAIN`].
     fn number(&self) -> u64 {
         self.numbers.set(self.numbers.get() + 1);
         self.numbers.get()

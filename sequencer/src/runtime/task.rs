@@ -1,7 +1,7 @@
-//! Tasks, and what they end with.
+//! Task handles and their results.
 //!
-//! What always holds: dropping the handle does not end the task; a task that is ended from outside (its runtime stops, its machine
-//! loses power) is told apart from one that panicked.
+//! Invariants: dropping a handle does not cancel the task. A task that is cancelled from outside (its runtime stops, or
+//! its machine loses power) can be distinguished from one that panicked.
 
 use std::fmt;
 use std::future::Future;
@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use tokio::sync::oneshot;
 use tokio::task::{JoinError, JoinHandle};
 
-/// A task that was started. Dropping this does not end it.
+/// A handle to a spawned task. Dropping it does not cancel the task.
 pub struct Task<T>(Handle<T>);
 
 enum Handle<T> {
@@ -44,7 +44,7 @@ impl fmt::Display for Ended {
 }
 
 impl<T> Task<T> {
-    /// What the task ended with; `None` if it panicked or the runtime is stopping.
+    /// Waits for the task's result. `None` if it panicked or the runtime is stopping.
     pub(crate) async fn done(self) -> Option<T> {
         self.await.ok()
     }

@@ -1,7 +1,7 @@
-//! Instants, sleeping, and waiting no longer than.
+//! Instants, sleeps and timeouts.
 //!
-//! What always holds: an instant is nanoseconds since a moment of this process, or of this simulation; only those of the same are
-//! ever compared.
+//! Invariant: an instant counts nanoseconds from an origin specific to this process or simulation. Only instants with
+//! the same origin are compared.
 
 use std::fmt;
 use std::future::Future;
@@ -15,25 +15,25 @@ use futures::future::Either;
 
 use super::simulation::{self, SimulatedSleep};
 
-/// A moment of a clock that never goes back.
+/// A point in time on a monotonic clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instant {
     since_start_ns: u64,
 }
 
-/// The moment that this process counts from.
+/// The origin of this process's instants.
 fn start() -> tokio::time::Instant {
     static START: OnceLock<tokio::time::Instant> = OnceLock::new();
     *START.get_or_init(tokio::time::Instant::now)
 }
 
 impl Instant {
-    /// Now, where this is asked.
+    /// The current time, real or simulated depending on the caller's runtime.
     pub(crate) fn now_here() -> Instant {
         if simulation::is_here() {
             return simulation::now();
         }
-        // The first to ask sets the start; a clock read before that would be behind it.
+        // The first call sets the origin, so it must precede reading the clock.
         let start = start();
         Instant::after_start(tokio::time::Instant::now().saturating_duration_since(start))
     }
@@ -42,7 +42,7 @@ impl Instant {
         Instant { since_start_ns: u64::try_from(since.as_nanos()).unwrap_or(u64::MAX) }
     }
 
-    /// Since the process or the simulation began to count.
+    /// The time since the origin of the process or simulation.
     pub(crate) fn since_start(self) -> Duration {
         Duration::from_nanos(self.since_start_ns)
     }

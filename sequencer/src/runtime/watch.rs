@@ -1,8 +1,8 @@
-//! A value that others wait for changes of: waiters are woken in the order in which they began to wait, so that what they do next is
-//! the same every time (tokio's channel of this kind spreads them by chance).
+//! A watch channel that wakes waiters in the order in which they began to wait, so that runs are deterministic. tokio's
+//! watch channel wakes them in random order.
 //!
-//! What always holds: whoever waits hears of a change made after it last looked, or that no sender is left; a waiter that is
-//! dropped leaves nothing behind.
+//! Invariants: a waiter learns of any change made since it last looked, or that all senders are gone. A dropped waiter
+//! leaves nothing behind.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -14,7 +14,7 @@ use openraft::OptionalSend;
 use openraft::async_runtime::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
-/// The channel, as openraft asks for it.
+/// The channel, as openraft's `Watch`.
 pub struct OrderedWatch;
 
 struct Shared<T> {
@@ -65,7 +65,8 @@ impl<T> Shared<T> {
         woken.into_values().for_each(Waker::wake);
     }
 
-    /// Whether there is something to tell to one who has seen this version.
+    /// The new version or a closed-channel error, for a receiver that has seen version `seen`. `None` if there is
+    /// neither.
     fn news(&self, seen: u64) -> Option<Result<u64, RecvError>> {
         let version = self.version.load(Ordering::Acquire);
         if version != seen {
@@ -161,7 +162,7 @@ impl<T> Drop for Receiver<T> {
     }
 }
 
-/// A waiter's place among the others; given up when dropped.
+/// A waiter's registration, removed on drop.
 struct Place<'a, T> {
     shared: &'a Shared<T>,
     number: Option<u64>,
@@ -169,7 +170,7 @@ struct Place<'a, T> {
 
 impl<T> Place<'_, T> {
     fn poll(&mut self, seen: u64, context: &mut Context<'_>) -> Poll<Result<u64, RecvError>> {
-        // The lock is held while news are looked for: a change after that finds the waker.
+        // Check for changes with the lock held, so that any later change finds the waker.
         let mut waiters = self.shared.waiters.lock();
         if let Some(news) = self.shared.news(seen) {
             return Poll::Ready(news);

@@ -1,7 +1,7 @@
-//! How a proposal is answered: once, whatever happens to it on the way.
+//! Replies to proposals.
 //!
-//! What always holds: every reply is called exactly once; one that is dropped on any path (Raft died, the
-//! node stops) is called with [`Capacity::NotLeading`].
+//! Invariant: every reply is called exactly once. One that is dropped on any path (Raft died, or the node is stopping)
+//! is called with [`Capacity::NotLeading`].
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use crate::Outcome;
 use crate::shard::{Capacity, PipelineSlot, ProposalResult};
 
-/// What becomes of one command.
+/// The result of one command.
 pub(crate) type Answer = std::result::Result<Outcome, Capacity>;
 
 /// A proposal's reply, not called yet.
@@ -20,7 +20,7 @@ pub(crate) struct Reply {
 }
 
 impl Reply {
-    /// The reply to a proposal of so many commands.
+    /// Wraps the callback of a proposal with this many commands.
     pub(crate) fn new(call: Box<dyn FnOnce(ProposalResult) + Send>, commands: usize) -> Reply {
         Reply { call: Some(call), commands }
     }
@@ -53,7 +53,7 @@ impl Drop for Reply {
     }
 }
 
-/// Gathers the results of a proposal that is not decided in one piece.
+/// Collects the results of a proposal whose commands are decided separately.
 pub(crate) struct Assembly {
     gathered: Mutex<Gathered>,
 }
@@ -65,14 +65,14 @@ struct Gathered {
 }
 
 impl Assembly {
-    /// Nothing is known yet.
+    /// Creates an assembly with no results yet.
     pub(crate) fn new(reply: Reply) -> Arc<Assembly> {
         let missing = reply.commands();
         let gathered = Gathered { results: vec![None; missing], missing, reply: Some(reply) };
         Arc::new(Assembly { gathered: Mutex::new(gathered) })
     }
 
-    /// Adds what became of one command; the last one sends the reply.
+    /// Adds one command's result. The last one sends the reply.
     pub(crate) fn put(&self, position: u32, answer: Answer) {
         let complete = self.gathered.lock().put(position as usize, answer);
         if let Some((reply, results)) = complete {
@@ -93,7 +93,7 @@ impl Gathered {
         self.reply.take().map(|reply| (reply, results))
     }
 
-    /// What is known, for a reply that will not be complete.
+    /// Sends the results known so far, and fails the rest with `NotLeading`.
     fn abandon(&mut self) {
         if let Some(reply) = self.reply.take() {
             reply.send(self.results.drain(..).map(|r| r.unwrap_or(Err(Capacity::NotLeading))).collect());
@@ -120,7 +120,7 @@ pub(crate) enum Ticket {
     Part {
         /// Where their results are gathered.
         assembly: Arc<Assembly>,
-        /// Which ones, in the order of the entry.
+        /// Their positions in the proposal, in entry order.
         positions: Vec<u32>,
         /// Their pipeline slots; empty if they have none.
         slots: Vec<PipelineSlot>,
@@ -128,7 +128,7 @@ pub(crate) enum Ticket {
 }
 
 impl Ticket {
-    /// How many commands of the entry are its.
+    /// The number of the entry's commands that belong to this ticket.
     pub(crate) fn commands(&self) -> usize {
         match self {
             Ticket::Whole { reply, .. } => reply.commands(),

@@ -1,7 +1,7 @@
-//! Shards that read around damage: what is sound of their logs, served for reading alone.
+//! Read-only recovery mode (`--read-around-damage`): serves the intact part of each shard's log.
 //!
-//! What always holds: nothing is appended, sealed, merged or purged, no Raft runs, and every proposal is refused; what is served
-//! is a state that every replica had once, and records as they were written.
+//! Invariants: nothing is appended, sealed, compacted or purged. Raft does not run, and every proposal is refused. The
+//! state served is one that every replica once had, and records are served as they were written.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ const SEGMENTS: &str = "segments";
 /// Bytes of entries that are applied in one go.
 const READ_BYTES: usize = 4 << 20;
 
-/// Opens what is sound of all shards.
+/// Opens the intact part of every shard.
 pub(super) async fn open(options: SequencerOptions, journal: Journal, damage: JournalDamage) -> Result<Sequencer> {
     let cache = Arc::new(BlockCache::new(options.block_cache_bytes));
     let opening = Opening { options, disk: logstore::io::scratch(journal.disk().clone()), journal, damage, cache };
@@ -52,13 +52,13 @@ struct Opening {
     options: SequencerOptions,
     journal: Journal,
     damage: JournalDamage,
-    /// Takes what opening a store changes, and forgets it.
+    /// A scratch overlay that absorbs and discards the writes made by opening a store.
     disk: Arc<dyn Disk>,
     cache: Arc<BlockCache>,
 }
 
 impl Opening {
-    /// All of which anything is there.
+    /// Every shard that has data in the journal or in segments.
     fn shards(&self) -> Result<BTreeSet<ShardId>> {
         let unreadable = |source| logstore::Error::Io { operation: "list", path: SEGMENTS.to_owned(), source };
         let dirs = self.disk.list_dirs(SEGMENTS).map_err(unreadable)?;
@@ -71,7 +71,7 @@ impl Opening {
         let around = runtime::blocking(move || sealing::restore_around(&disk, id, &cache)).await;
         let around = around.map_err(|_| stopping(id))?;
         let Around { state, sealed, mut damage, is_newest, is_alone } = around;
-        // Every row is in memory and stays there: nothing is ever looked for below.
+        // All rows stay in memory, so nothing is ever loaded from sealed state.
         let options =
             CoreOptions { row_cache_bytes: usize::MAX, tail_bytes: self.options.tail_bytes, seal_bytes: u64::MAX };
         let rows = Arc::new(SealedRows::new(sealed.clone(), 0));
@@ -105,7 +105,7 @@ impl Opening {
         })
     }
 
-    /// What may be applied: alone, a node has committed whatever it holds.
+    /// The last entry that may be applied. On a standalone node, every stored entry is committed.
     fn committed(&self, id: ShardId, is_alone: bool) -> LogIndex {
         let log = self.journal.shard_log(id);
         let last = if is_alone { log.last } else { log.committed };

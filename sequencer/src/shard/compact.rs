@@ -1,4 +1,4 @@
-//! What a shard's segments are about to become, for operators: plans that are due, and having them carried out now.
+//! Compaction for operators: lists a shard's pending plans and runs them on demand.
 
 use logstore::id::{SegmentOrdinal, ShardId};
 use logstore::segment::Level;
@@ -11,30 +11,30 @@ use crate::shard::{Shard, sealing};
 pub struct CompactPlan {
     /// The shard.
     pub shard: ShardId,
-    /// Seals from this one ...
+    /// The first seal covered.
     pub first: SegmentOrdinal,
-    /// ... to this one.
+    /// The last seal covered.
     pub last: SegmentOrdinal,
-    /// Segments that become one; 1: one is written once more.
+    /// The number of input segments. 1 means a rewrite.
     pub inputs: usize,
     /// Bytes of their files.
     pub bytes: u64,
-    /// The level of what is made.
+    /// The level of the output.
     pub level: Level,
-    /// What was trimmed, recalled or erased by the Seal of this number is dropped; 0: nothing.
+    /// Data that had been trimmed, recalled or erased as of this seal is dropped. 0 drops nothing.
     pub drops: SegmentOrdinal,
-    /// Whether the log has asked for it already.
+    /// Whether the plan is already in the log.
     pub asked: bool,
 }
 
 impl Shard {
-    /// The plans that are due, or would be if everything that waits to be dropped were dropped now. Reads files.
+    /// The plans that are due, or would be if all pending removals were dropped now. Reads files.
     pub async fn compact_plans(&self) -> Result<Vec<CompactPlan>> {
         sealing::compact_plans(self).await
     }
 
-    /// Seals what there is, so that what was taken back a moment ago counts too, and then the same as [`Shard::compact`]. While that is
-    /// under way another one changes nothing.
+    /// Seals, so that the latest removals are included, and then calls [`Shard::compact`]. Does nothing while such a
+    /// compaction is in progress.
     pub async fn seal_and_compact(&self) -> Result<()> {
         if !self.core.sealing().is_compacting() {
             self.seal().await?;
@@ -43,13 +43,13 @@ impl Shard {
         Ok(())
     }
 
-    /// Has everything that waits to be dropped dropped now: merges and rewrites begin that would have come later. What is not sealed
-    /// does not wait yet.
+    /// Starts the merges and rewrites that drop all pending removals, instead of waiting until they are due. Removals
+    /// that are not sealed yet are not included.
     pub fn compact(&self) {
         self.core.sealing().compact();
     }
 
-    /// What erasures of this shard wait for, for people.
+    /// A human-readable description of what this shard's erasures are waiting for.
     pub fn erasing_waits_for(&self) -> &'static str {
         self.core.sealing().erasure().stage()
     }

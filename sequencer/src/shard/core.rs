@@ -1,7 +1,11 @@
-//! What a shard is on this node: its applied state, and everything that follows from an entry being applied.
+//! The core of a shard on this node: its applied state, and everything that happens when an entry is applied.
 //!
-//! What always holds: one task applies, in log order; the write lock is held for one entry at a time; an
-//! entry is in the tail before whoever proposed it is answered; every index has exactly one tail batch.
+//! Invariants:
+//!
+//! - One task applies entries, in log order.
+//! - The write lock is held for one entry at a time.
+//! - An entry is in the tail before its proposer gets a response.
+//! - Every index has exactly one tail batch.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -24,7 +28,7 @@ use crate::store::SealedRows;
 use crate::store::StateSource;
 use crate::{Applied, Level, Result};
 
-/// A shard's state and where its applied entries go.
+/// A shard's state, and the consumers of its applied entries.
 pub(crate) struct ShardCore {
     shard: ShardId,
     state: RwLock<(ShardState, Records)>,
@@ -34,21 +38,21 @@ pub(crate) struct ShardCore {
     tallies: Tallies,
     applied: AtomicU64,
     sealing: Sealing,
-    /// Bytes of entries applied since the last `Seal`: what a segment is made of.
+    /// Bytes of entries applied since the last `Seal`, which will form the next segment.
     generation_bytes: AtomicU64,
-    /// Of the generation that has just ended.
+    /// Bytes of entries in the generation that has just ended.
     ended_bytes: AtomicU64,
     seal_bytes: u64,
     row_cache_bytes: usize,
-    /// Told when entries were applied.
+    /// Notified when entries have been applied.
     applied_signal: Notify,
-    /// Told when there may be effects to carry.
+    /// Notified when the outbox may have effects to deliver.
     outbox_signal: Notify,
-    /// Entries of commands that the log was given in the newest term of any.
+    /// Counts the entries with commands appended in the latest term that has any.
     given: Mutex<Given>,
-    /// Told when it was given some.
+    /// Notified when entries are appended.
     given_signal: Notify,
-    /// Told when a generation is large enough to seal.
+    /// Notified when a generation is large enough to seal.
     seal_signal: Notify,
     stopped: AtomicBool,
     /// Why the replica stopped at an entry that it cannot read.
@@ -62,7 +66,7 @@ struct Given {
     entries: u64,
 }
 
-/// What a core is made with.
+/// Size limits for a shard's core.
 pub(crate) struct CoreOptions {
     /// Bytes of sealed rows kept in memory.
     pub(crate) row_cache_bytes: usize,
@@ -73,7 +77,7 @@ pub(crate) struct CoreOptions {
 }
 
 impl ShardCore {
-    /// The core of an empty shard, before replay; `source` is what lies below memory.
+    /// The core of an empty shard, before replay. `source` provides the rows that are not in memory.
     #[cfg(test)]
     pub(crate) fn new(shard: ShardId, source: Arc<dyn StateSource>, tail_bytes: usize, seal_bytes: u64) -> ShardCore {
         let cache = Arc::new(logstore::segment::BlockCache::new(4 << 20));
@@ -132,12 +136,12 @@ impl ShardCore {
         self.shard
     }
 
-    /// Looks at applied state; apply waits meanwhile.
+    /// Locks the applied state for reading, which blocks apply.
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, (ShardState, Records)> {
         self.state.read()
     }
 
-    /// [`ShardCore::read`], unless apply is at work just now.
+    /// Like [`ShardCore::read`], but returns `None` if apply holds the lock.
     pub(crate) fn try_read(&self) -> Option<RwLockReadGuard<'_, (ShardState, Records)>> {
         self.state.try_read()
     }
@@ -152,17 +156,17 @@ impl ShardCore {
         self.read().0.level()
     }
 
-    /// Applied entries, for those who follow.
+    /// The tail of recently applied entries.
     pub(crate) fn tail(&self) -> &Tail {
         &self.tail
     }
 
-    /// Who has sent what, of pages that were counted.
+    /// The cached per-sender message counts of pages.
     pub(crate) fn tallies(&self) -> &Tallies {
         &self.tallies
     }
 
-    /// Entries after `last` are gone: what was pinned for them is free.
+    /// Releases the rows pinned for the entries after `last`, which were truncated.
     pub(crate) fn truncated(&self, last: LogIndex) {
         self.sealing.truncated(last);
         self.with_state(|state| self.staging.truncated(last, state));
@@ -173,12 +177,12 @@ impl ShardCore {
         &self.staging
     }
 
-    /// Changes what is in memory of the state, never what the state is.
+    /// Changes which parts of the state are in memory. `change` must not alter the logical state.
     pub(crate) fn with_state(&self, change: impl FnOnce(&mut ShardState)) {
         change(&mut self.state.write().0);
     }
 
-    /// The log was given entries; whether they become durable is another matter.
+    /// Records that entries were appended to the log. They are not necessarily durable yet.
     pub(crate) fn note_given(&self, entries: &[Entry]) {
         {
             let mut given = self.given.lock();
@@ -192,23 +196,25 @@ impl ShardCore {
         self.given_signal.notify_one();
     }
 
-    /// How many entries of commands the log was given that are of this term: whoever leads in it made them all.
+    /// The number of entries with commands appended in `term`, all of which that term's leader created.
     pub(crate) fn given_in(&self, term: Term) -> u64 {
         let given = *self.given.lock();
         if given.term == term { given.entries } else { 0 }
     }
 
-    /// Told when the log was given entries. One listener.
+    /// Notified when entries are appended. Supports one listener.
     pub(crate) fn given_signal(&self) -> &Notify {
         &self.given_signal
     }
 
-    /// Applies an entry of commands whose rows are in memory. For who has the shard to himself: others may make rows leave.
+    /// Applies an entry whose rows are in memory. The caller must have exclusive use of the shard, since others could
+    /// evict rows.
     pub(crate) fn apply(&self, index: LogIndex, payload: &Bytes) -> Result<Arc<TailBatch>> {
         self.apply_to(self.state.write(), index, payload)
     }
 
-    /// Applies it if all that it touches is in memory. Under one lock: a row that left in between would be taken for one that there is not.
+    /// Applies the entry if every row it touches is in memory. The check and the apply share one lock, because a row
+    /// evicted in between would appear not to exist.
     pub(crate) fn try_apply(&self, index: LogIndex, payload: &Bytes) -> Option<Result<Arc<TailBatch>>> {
         let held = self.state.write();
         held.0.has_near(payload).then(|| self.apply_to(held, index, payload))
@@ -227,7 +233,7 @@ impl ShardCore {
             for record in &applied.records {
                 records.push(&record.head, record.command_offset, record.made_body.clone());
             }
-            // Nobody is told of these: where they are is all that is kept.
+            // Imported records are not delivered. Only their locations are kept.
             for record in std::mem::take(&mut applied.imported) {
                 records.push(&record.head, record.command_offset, record.made_body);
             }
@@ -252,7 +258,7 @@ impl ShardCore {
         Ok(self.publish(applied, payload.clone()))
     }
 
-    /// One task applies: nobody else changes the count.
+    /// Adds an entry to the generation's size. Only the applying task writes this counter.
     fn count_generation(&self, entry_bytes: u64, ended: bool) -> u64 {
         let bytes = self.generation_bytes() + entry_bytes;
         if ended {
@@ -263,7 +269,7 @@ impl ShardCore {
         bytes
     }
 
-    /// The entry applied last has ended a generation, at this place in Raft's log.
+    /// Records that the last applied entry ended `generation`, at this Raft position.
     pub(crate) fn froze(&self, generation: u64, checkpoint: Checkpoint) {
         let bytes = self.ended_bytes.load(Ordering::Relaxed);
         self.sealing.froze(Frozen { generation, checkpoint, bytes });
@@ -279,14 +285,14 @@ impl ShardCore {
         self.generation_bytes.load(Ordering::Relaxed)
     }
 
-    /// Generations on their way into segments.
+    /// The generations that are waiting to be written as segments.
     pub(crate) fn sealing(&self) -> &Sealing {
         &self.sealing
     }
 
-    /// Everything up to `generation` is in these segments: what memory held of it goes.
+    /// Switches to segments that hold everything up to `generation`, and frees its copy in memory.
     pub(crate) fn published(&self, sealed: Arc<SegmentSet>, generation: u64) {
-        // Rows are looked for there before any of them leaves memory.
+        // Make the rows readable from the segments before any is evicted from memory.
         self.rows.publish(sealed.clone());
         let gone = {
             let (state, records) = &mut *self.state.write();
@@ -294,13 +300,13 @@ impl ShardCore {
             state.release_published(generation);
             records.publish(sealed.clone(), generation)
         };
-        // Rows by the million: not under the lock that apply waits for.
+        // This may free millions of rows, so do it outside the lock that apply needs.
         drop(gone);
         self.sealing.hand_out(generation, &sealed);
     }
 
-    /// Becomes what these segments of another replica hold, which reach further than anything applied here. Nobody applies meanwhile.
-    /// Whoever follows the tail is told that a part is missing.
+    /// Replaces the state with that of another replica's segments, which reach beyond anything applied here. Apply must
+    /// not run meanwhile. Tail readers are told of the gap.
     pub(crate) fn begin_anew(&self, mut state: ShardState, sealed: Arc<SegmentSet>, checkpoint: Checkpoint) {
         let (index, published) = (state.applied(), state.generation() - 1);
         let unneeded = sealed.manifest().segments().last().map_or(LogIndex(0), |newest| newest.span.after);
@@ -311,7 +317,7 @@ impl ShardCore {
             let held = &mut *self.state.write();
             self.staging.truncated(LogIndex(0), &mut held.0);
             self.staging.sealed_changed();
-            // With the state, for nobody may put rows of the one and of the other together.
+            // Switch under the state's lock, so that no reader mixes old and new rows.
             self.rows.publish(sealed.clone());
             state.set_below(self.rows.clone());
             self.tallies.note_erasure(index);
@@ -320,7 +326,7 @@ impl ShardCore {
             std::mem::replace(held, (state, Records::above(sealed)))
         };
         self.stored.increment(stored.saturating_sub(before.0.stored()));
-        // Rows by the million: not where Raft waits.
+        // This may free millions of rows, so do not make Raft wait for it.
         runtime::drop_elsewhere(Some(before));
         self.generation_bytes.store(0, Ordering::Relaxed);
         self.sealing.begin_anew(published, checkpoint, unneeded);
@@ -333,11 +339,11 @@ impl ShardCore {
         &self.rows
     }
 
-    /// Other segments hold the same from now on.
+    /// Switches to other segments with the same contents.
     pub(crate) fn replaced(&self, sealed: Arc<SegmentSet>) {
         self.rows.publish(sealed.clone());
         let before = self.state.write().1.replace(sealed);
-        // Files may go with it: not under the lock that apply waits for.
+        // This may delete files, so do it outside the lock that apply needs.
         drop(before);
     }
 
@@ -352,7 +358,7 @@ impl ShardCore {
         Some(self.publish(applied, Bytes::new()))
     }
 
-    /// Notes that there was nothing up to `index`.
+    /// Advances to `index`, up to which the log had no commands.
     pub(crate) fn skip_to(&self, index: LogIndex) {
         self.state.write().0.skip(index);
         self.tail.begin_after(index);
@@ -367,13 +373,13 @@ impl ShardCore {
         batch
     }
 
-    /// Tells everybody who waits for applied entries.
+    /// Wakes everything that waits for applied entries.
     pub(crate) fn wake(&self) {
         self.tail.wake();
         self.applied_signal.notify_waiters();
     }
 
-    /// Nothing will be applied any more: those who wait are told so.
+    /// Marks the shard as stopped and wakes all waiters.
     pub(crate) fn stop(&self) {
         self.stopped.store(true, Ordering::Release);
         self.tail.stop();
@@ -403,17 +409,17 @@ impl ShardCore {
         self.stopped.load(Ordering::Acquire)
     }
 
-    /// Told when entries were applied: register before looking.
+    /// Notified when entries have been applied. Register before checking the applied index.
     pub(crate) fn applied_signal(&self) -> &Notify {
         &self.applied_signal
     }
 
-    /// Told when there may be effects to carry. One listener.
+    /// Notified when the outbox may have effects to deliver. Supports one listener.
     pub(crate) fn outbox_signal(&self) -> &Notify {
         &self.outbox_signal
     }
 
-    /// Told when a generation is large enough to seal. One listener.
+    /// Notified when a generation is large enough to seal. Supports one listener.
     pub(crate) fn seal_signal(&self) -> &Notify {
         &self.seal_signal
     }

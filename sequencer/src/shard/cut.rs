@@ -33,7 +33,7 @@ const LIMIT: Duration = Duration::from_secs(10);
 const CONFIRM_WITHIN: Duration = Duration::from_millis(700);
 const ATTEMPTS: u32 = 5;
 
-/// A cut whose segments may not be published yet.
+/// A consistent snapshot of all shards, whose segments may not be published yet.
 pub struct Cut {
     cutter: Arc<Cutter>,
     every_shard: bool,
@@ -156,7 +156,8 @@ async fn seal(shard: &Shard, in_any_case: bool) -> Result<Sealed> {
     Ok(sealed)
 }
 
-/// Registered before the Seal is proposed: whoever proposes it, the generation of this moment ends after this moment.
+/// Registers for the current generation's segments. This precedes the `Seal`, so the generation ends after this point,
+/// whoever proposes it.
 fn look(shard: &Shard, in_any_case: bool) -> Sealed {
     let (state, records) = &*shard.core.read();
     let set = records.sealed();

@@ -1,38 +1,38 @@
-//! Which other node leads a shard: whom this node takes for the leader, or whom that one has named when it was asked.
+//! Chooses the node to forward to: the leader known locally, or the one that it named in a response.
 //!
-//! What always holds: a name counts only until this node knows better, which is as soon as it takes anybody else for the leader; one that
-//! did not help is forgotten.
+//! Invariants: such a leader hint is used only until the locally known leader changes. A hint that did not help is
+//! forgotten.
 
 use logstore::id::NodeId;
 use parking_lot::Mutex;
 
-/// Who was named last.
+/// The latest leader hint.
 #[derive(Debug, Default)]
 pub(super) struct Elsewhere(Mutex<Option<Asked>>);
 
-/// A node that is asked to do what who leads does.
+/// A node that is addressed as the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Asked {
     pub(super) node: NodeId,
-    /// Whom this node took for the leader then.
+    /// The locally known leader at the time.
     known: NodeId,
 }
 
 impl Elsewhere {
-    /// Whom to ask, given whom this node takes for the leader.
+    /// The node to ask, given the locally known leader.
     pub(super) fn ask(&self, known: NodeId) -> Asked {
         let named = self.0.lock().filter(|named| named.known == known);
         named.unwrap_or(Asked { node: known, known })
     }
 
-    /// Whom the one who was asked takes for the leader; `None` if it does not say, or not answer.
+    /// Records the leader named in a response. `None` if none was named or there was no response.
     pub(super) fn named(&self, asked: Asked, leader: Option<NodeId>) {
         *self.0.lock() = leader.map(|node| Asked { node, ..asked });
     }
 }
 
 impl Asked {
-    /// Whether it may still answer as who leads, as far as this node knows now.
+    /// Whether the node may still be the leader, given the leader now known locally.
     pub(super) fn may_lead(self, known: Option<NodeId>) -> bool {
         known.is_some_and(|known| known == self.node || known == self.known)
     }

@@ -1,7 +1,7 @@
-//! Messages that have disappeared, and what was edited into them or said of reactions to them: it goes with them.
+//! Hides the edits and reactions of messages that have expired.
 //!
-//! What always holds: by the time it is asked for a message's end has come or not, whatever files have followed; a message is looked up for the
-//! sake of its changes only where messages disappear.
+//! Invariants: expiry is decided by the time of the read, whether or not the files have caught up. A changed message is
+//! looked up only in conversations with disappearing messages.
 
 use std::sync::Arc;
 
@@ -16,10 +16,10 @@ use crate::shard::Record;
 use crate::shard::core::ShardCore;
 use crate::state::changed_by;
 
-/// A message, by its place.
+/// A message's conversation and seq_id.
 type Place = (ConversationId, SeqId);
 
-/// The same records without what they say of messages that are gone by now.
+/// Removes the bodies of the records that change a message that has expired by `now`.
 pub(super) async fn without_changes(
     core: &Arc<ShardCore>,
     journal: &Journal,
@@ -42,7 +42,7 @@ pub(super) async fn without_changes(
     Ok(records)
 }
 
-/// The message that a record changes, if that is one that disappears.
+/// The message that a record changes, if it is a disappearing one.
 fn changed_message(record: &Record) -> Option<Place> {
     if record.head.expires == TimeMs(0) || record.head.body == BodyPlace::Removed {
         return None;

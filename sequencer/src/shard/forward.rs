@@ -1,4 +1,4 @@
-//! The way of a proposal to whoever leads its shard, which may be another node.
+//! Forwards proposals to the shard's leader, which may be another node.
 //!
 //! ```text
 //!   leads here, pipelined ------------------------------> proposer
@@ -6,10 +6,14 @@
 //!                                      +-- elsewhere ---> transport ... [`Leader::take`] --> proposer there
 //! ```
 //!
-//! What always holds: proposals of one connection reach a leader in their order, or those after a gap are refused there, because what
-//! a proposer knows of pipelines is of its term; a pipelined proposal is handed over once and never again (what became of it may
-//! be unknown: its sender begins a new epoch); any other is idempotent by its ids, and is handed over again until it is answered or
-//! too old; nobody is answered one of those before this replica has applied what the answer rests on, so that who asks next sees it.
+//! Invariants:
+//!
+//! - A connection's proposals reach the leader in order. Any that follow a gap are refused there, because a proposer's
+//!   pipeline state belongs to its term.
+//! - A pipelined proposal is forwarded once and never again. Its outcome may then be unknown, in which case its sender
+//!   starts a new epoch.
+//! - Any other proposal is idempotent through its ids, and is retried until it is answered or times out. Its response
+//!   is held until this replica has applied the entries behind it, so that the caller's next read sees the result.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -38,33 +42,35 @@ use crate::shard::unanswered::Unanswered;
 use crate::shard::{Capacity, PipelineSlot, Proposal, ProposalResult};
 use crate::{Command, Level, Malformed, Outcome, Refusal, encoded_len};
 
-/// How long a proposal without a pipeline looks for a leader: two elections that fail and one that does not.
+/// How long a non-pipelined proposal waits for a leader: enough for two failed elections and a successful one.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Before it is handed over again.
+/// Delay before a proposal is forwarded again.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
-/// What waits for an answer; longer than any entry of a leader that leads takes.
+/// Timeout for one response. It is longer than any entry takes on a working leader.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-/// Whether who is to answer still leads is looked at so often.
+/// Interval for checking that the node we are waiting for is still the leader.
 const LOOK: Duration = Duration::from_millis(50);
 /// How long a pipelined proposal waits at a leader that is out of touch with its majority: a new leader has had its first answers by then.
 const UNANSWERED_LIMIT: Duration = Duration::from_millis(500);
-/// Reads that wait for one answer: more than a node has connections on one shard.
+/// Maximum reads waiting for one read index: more than a node has connections on one shard.
 const READS_MAX: usize = 1 << 17;
-/// What is under way when the door closes may take so long.
+/// Grace period for in-flight proposals when the forwarder closes.
 const CLOSING: Duration = Duration::from_secs(1);
-/// Connections whose pipelines other nodes know: beyond, all are forgotten here, and there when they are too many.
+/// Maximum connections tracked as having pipelines on other nodes. Above it, all are forgotten here. The other nodes
+/// forget them when they reach their own limit.
 const CONNECTIONS_MAX: usize = 1 << 16;
 
-/// What this node does with proposals as a leader.
+/// The leader's side of forwarding: passes proposals to the local proposer.
 pub(crate) struct Leader {
     core: Arc<ShardCore>,
     group: Group,
     proposer: Arc<Proposer>,
-    /// Who does, if this node does not.
+    /// The leader to ask when this node is not the leader.
     elsewhere: Elsewhere,
 }
 
-/// The door for proposals of a shard that has replicas elsewhere. Run [`Forward::run`] behind it.
+/// The entry point for proposals to a shard that has replicas on other nodes. [`Forward::run`] must be running to serve
+/// it.
 pub(crate) struct Forward {
     leader: Arc<Leader>,
     transport: Arc<dyn Transport>,
@@ -73,21 +79,21 @@ pub(crate) struct Forward {
     commands: AtomicUsize,
     bytes: AtomicUsize,
     wake: Notify,
-    /// Connections that other nodes may know.
+    /// Connections for which other nodes may hold pipeline state.
     known_elsewhere: Mutex<HashSet<ConnectionId>>,
     reads: Mutex<Reads>,
     unanswered: Unanswered,
 }
 
-/// Those who wait until this replica may be read.
+/// Linearizable reads that are waiting for this replica to catch up.
 #[derive(Default)]
 struct Reads {
     waiting: Vec<oneshot::Sender<bool>>,
-    /// Whether somebody asks for those who waited before.
+    /// Whether a task is already requesting the read index for earlier waiters.
     is_asking: bool,
 }
 
-/// Commands, and their bytes, that may be on their way at once.
+/// Limits on the commands and bytes in flight.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) commands_max: usize,
@@ -100,7 +106,7 @@ struct Queue {
     closed: bool,
 }
 
-/// A proposal on its way.
+/// A proposal being forwarded.
 struct Waiting {
     commands: Vec<Command>,
     pipeline: Vec<PipelineSlot>,
@@ -110,23 +116,23 @@ struct Waiting {
     since: Instant,
 }
 
-/// What was taken of another node.
+/// A request accepted from another node.
 enum Taken {
     Closed,
-    /// So many commands, which are with the proposer.
+    /// A proposal of this many commands, already handed to the proposer.
     Proposal(usize, oneshot::Receiver<ProposalResult>),
     Read,
 }
 
-/// What came back.
+/// The leader's response.
 struct Answered {
     results: ProposalResult,
-    /// What they rest on; 0: nothing.
+    /// The applied index that the results depend on, or 0 for none.
     applied: LogIndex,
 }
 
 impl Leader {
-    /// Over a shard's proposer.
+    /// Wraps a shard's proposer.
     pub(crate) fn new(core: Arc<ShardCore>, group: Group, proposer: Arc<Proposer>) -> Arc<Leader> {
         Arc::new(Leader { core, group, proposer, elsewhere: Elsewhere::default() })
     }
@@ -141,7 +147,7 @@ impl Leader {
         &self.core
     }
 
-    /// Takes what another node hands over: it is with the proposer when this returns.
+    /// Accepts a request forwarded by another node. A proposal is queued at the proposer by the time this returns.
     pub(crate) fn take(
         self: &Arc<Self>,
         bytes: &Bytes,
@@ -177,7 +183,8 @@ impl Leader {
         }
     }
 
-    /// What another node has done with so many commands. Who does not lead says who does: that one is asked next.
+    /// Waits for another node's response to this many commands. A node that is not the leader names the one that is,
+    /// which is asked next.
     async fn heard(&self, from: Asked, answer: Answer<Bytes>, commands: usize) -> Answered {
         let answer = self.waited_for(from, answer).await.and_then(|bytes| answer_of(&bytes, commands));
         let leader = answer.as_ref().and_then(|answer| answer.leader);
@@ -188,8 +195,8 @@ impl Leader {
         }
     }
 
-    /// The answer of a node, waited for as long as that one may lead: one that others have replaced may be cut off, and its connection
-    /// breaks seconds later.
+    /// Waits for a node's response only while it may still be the leader. A deposed leader may be partitioned, and its
+    /// connection would break only seconds later.
     async fn waited_for(&self, from: Asked, mut answer: Answer<Bytes>) -> Option<Bytes> {
         let since = Instant::now_here();
         loop {
@@ -215,13 +222,13 @@ impl Leader {
     }
 }
 
-/// A reply that is never called is one: nothing is known.
+/// Waits for the results. A dropped reply counts as `NotLeading`, since the outcome is unknown.
 async fn results_of(answered: oneshot::Receiver<ProposalResult>, commands: usize) -> ProposalResult {
     answered.await.unwrap_or_else(|_| vec![Err(Capacity::NotLeading); commands])
 }
 
 impl Forward {
-    /// An open door.
+    /// Creates a forwarder that accepts proposals.
     pub(crate) fn new(leader: Arc<Leader>, transport: Arc<dyn Transport>, limits: Limits) -> Arc<Forward> {
         Arc::new(Forward {
             leader,
@@ -237,7 +244,7 @@ impl Forward {
         })
     }
 
-    /// Sends a proposal on its way, or refuses it at once.
+    /// Submits a proposal, or refuses it at once.
     pub(crate) fn propose(&self, proposal: Proposal) {
         if !proposal.pipeline.is_empty() && self.leader.group.leading_term().is_some() {
             return self.leader.proposer.propose(self.unanswered.watch(proposal, Instant::now_here()));
@@ -257,21 +264,21 @@ impl Forward {
         }
     }
 
-    /// A connection is closed.
+    /// Drops a closed connection's pipeline state, here and on the leader.
     pub(crate) fn forget(&self, connection: ConnectionId) {
         self.leader.proposer.forget(connection);
         if !self.known_elsewhere.lock().remove(&connection) {
             return;
         }
         if let Some(to) = self.elsewhere() {
-            // Who does not hear of it forgets when it knows too many.
+            // Best effort: a leader that misses this forgets the connection when its table is full.
             let told = self.transport.propose(self.replica(to), Forwarded::Closed(connection).encode());
             runtime::spawn(async move { drop(runtime::within(ANSWER_LIMIT, told).await) });
         }
     }
 
-    /// Waits until this replica has applied everything that anybody was told of when this was asked; whether it has. One question to who
-    /// leads stands for all who ask while the one before is on its way.
+    /// Waits until this replica has applied everything that was acknowledged before this call, and returns whether it
+    /// has. All callers that arrive during one read index request share the next.
     pub(crate) async fn is_fresh(self: &Arc<Self>) -> bool {
         let (sender, answered) = oneshot::channel();
         let asks = {
@@ -306,7 +313,7 @@ impl Forward {
         }
     }
 
-    /// Asks until somebody who leads answers.
+    /// Requests the read index until a leader answers, and waits until it is applied here.
     async fn becomes_fresh(&self) -> bool {
         let since = Instant::now_here();
         loop {
@@ -335,7 +342,7 @@ impl Forward {
         self.wake.notify_one();
     }
 
-    /// Carries what has queued until closed.
+    /// Forwards queued proposals until the forwarder is closed.
     pub(crate) async fn run(self: Arc<Self>) {
         tokio::select! {
             biased;
@@ -366,7 +373,8 @@ impl Forward {
                 let _ = runtime::within(CLOSING, under_way.collect::<()>()).await;
                 return;
             }
-            // What is under way is first, for nothing else drives it; in this order, so that a simulation does the same again.
+            // Poll in-flight work first, because nothing else drives it. The fixed order keeps simulations
+            // deterministic.
             tokio::select! {
                 biased;
                 Some(()) = under_way.next(), if !under_way.is_empty() => {}
@@ -375,7 +383,8 @@ impl Forward {
         }
     }
 
-    /// Hands a proposal over at once, so that those that follow come after it; what is returned waits for what becomes of it.
+    /// Starts forwarding a proposal. A pipelined one is sent at once, so that later ones follow it. The returned future
+    /// waits for the outcome.
     fn carry(self: &Arc<Self>, mut waiting: Waiting) -> BoxFuture<'static, ()> {
         let forward = self.clone();
         if waiting.pipeline.is_empty() {
@@ -385,7 +394,7 @@ impl Forward {
         async move { forward.answer(waiting, answered.await.results) }.boxed()
     }
 
-    /// Without a pipeline: again and again, until somebody who leads has answered.
+    /// Retries a non-pipelined proposal until a leader has answered.
     async fn carry_until_answered(&self, waiting: Waiting) {
         if let Some(refused) = self.refusal_by_level(&waiting.commands).await {
             let results = vec![refused; waiting.count];
@@ -416,13 +425,13 @@ impl Forward {
         (needed > self.leader.core.level()).then_some(Ok(Outcome::Refused(Refusal::NeedsUpgrade)))
     }
 
-    /// To the proposer here, or to the node that leads.
+    /// Sends commands to the local proposer or to the remote leader.
     fn hand_over(&self, commands: Vec<Command>, pipeline: Vec<PipelineSlot>) -> BoxFuture<'static, Answered> {
         let count = commands.len();
         if self.leader.group.leading_term().is_some() {
             let answered = results_of(self.leader.hand_over(commands, pipeline), count);
             return async move {
-                // One who leads and is followed by nobody any more never hears what becomes of it.
+                // A leader that has lost its followers never learns the outcome, so this needs a timeout.
                 let results = runtime::within(ANSWER_LIMIT, answered).await;
                 results.map_or_else(|| Answered::nothing(count), |results| Answered { results, applied: LogIndex(0) })
             }
@@ -523,7 +532,7 @@ impl Answered {
     }
 }
 
-/// An answer that does not fit the question is none.
+/// Decodes a response. `None` if it is malformed or has the wrong number of results.
 fn answer_of(bytes: &[u8], commands: usize) -> Option<ForwardedAnswer> {
     match ForwardedAnswer::decode(bytes) {
         Ok(answer) if answer.results.len() == commands => Some(answer),

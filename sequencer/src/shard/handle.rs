@@ -1,4 +1,4 @@
-//! One shard on this node, as the parts above see it.
+//! The public handle to one shard on this node.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -29,16 +29,16 @@ const PROBE_LIMIT: Duration = Duration::from_secs(10);
 pub struct Shard {
     pub(crate) core: Arc<ShardCore>,
     pub(super) proposer: Arc<Proposer>,
-    /// The way to who leads, if that may be another node.
+    /// The forwarder, if the leader may be another node.
     pub(super) forward: Option<Arc<Forward>>,
-    /// None if the node reads around damage.
+    /// `None` in read-only recovery mode.
     pub(crate) group: Option<Group>,
     pub(super) journal: Journal,
     pub(super) clock: Arc<ClockAmong>,
     pub(super) merge_when: MergeWhen,
-    /// Whether sealed entries stay in the journal as long as there is a place for them.
+    /// Whether sealed entries stay in the journal for as long as it has room.
     pub(super) keeps_sealed: bool,
-    /// What of it cannot be read, in words.
+    /// Descriptions of the shard's unreadable parts.
     pub(super) damage: Vec<String>,
 }
 
@@ -48,7 +48,8 @@ impl Shard {
         self.core.shard()
     }
 
-    /// Hands commands to the proposer of whoever leads. Never waits and never fails silently: a refusal comes through `reply` too.
+    /// Submits commands to the leader's proposer. Never blocks and never fails silently: refusals also arrive through
+    /// `reply`.
     pub fn propose(&self, proposal: Proposal) {
         match &self.forward {
             Some(forward) => forward.propose(proposal),
@@ -65,7 +66,7 @@ impl Shard {
         results.into_iter().next().unwrap_or(Err(Capacity::NotLeading))
     }
 
-    /// A connection is closed: what the proposer knows of its pipelines is dropped.
+    /// Drops the proposer's pipeline state for a closed connection.
     pub fn forget_connection(&self, connection: ConnectionId) {
         match &self.forward {
             Some(forward) => forward.forget(connection),
@@ -73,7 +74,7 @@ impl Shard {
         }
     }
 
-    /// Takes no proposal any more.
+    /// Stops accepting proposals.
     pub(super) fn close(&self) {
         self.proposer.close();
         if let Some(forward) = &self.forward {
@@ -81,8 +82,9 @@ impl Shard {
         }
     }
 
-    /// Waits until what is read here is no older than anything that anybody was told of before this was called. Alone that is always so;
-    /// among others who leads is asked. Without an answer: [`Error::Refused`].
+    /// Linearizable read barrier: waits until local state includes everything acknowledged before this call. That
+    /// always holds on a standalone node; in a cluster, the leader is asked. Returns [`Error::Refused`] if no leader
+    /// answers.
     pub async fn fresh(&self) -> Result<()> {
         match &self.forward {
             Some(forward) if !forward.is_fresh().await => {
@@ -92,37 +94,39 @@ impl Shard {
         }
     }
 
-    /// Looks at what is always in memory of applied state; keep it short, apply waits meanwhile. Rows are for [`Shard::look`].
+    /// Reads the always-resident part of the applied state. Keep the closure short, because it blocks apply. Use
+    /// [`Shard::look`] to read rows.
     pub fn read<T>(&self, look: impl FnOnce(&ShardState, &Records) -> T) -> T {
         let (state, records) = &*self.core.read();
         look(state, records)
     }
 
-    /// Looks at applied state at one index, rows that are not in memory included. `look` is asked again, and what it gave before is
-    /// dropped, while they are read off the async workers: what it does beside looking it does only if
-    /// [`Look::is_complete`]. Keep it short, apply waits meanwhile.
+    /// Reads the applied state at one index, including rows that are not in memory. Missing rows are loaded off the
+    /// async workers and `look` is called again, discarding its earlier result. It must therefore have side effects
+    /// only if [`Look::is_complete`]. Keep it short, because it blocks apply.
     pub async fn look<T>(&self, look: impl FnMut(&Look<'_>, &Records) -> T) -> Result<T> {
         self.core.look(look).await
     }
 
-    /// The same once this replica is [fresh](Shard::fresh).
+    /// A linearizable read: like `look`, after waiting until this replica is [fresh](Shard::fresh).
     pub async fn look_fresh<T>(&self, look: impl FnMut(&Look<'_>, &Records) -> T) -> Result<T> {
         self.fresh().await?;
         self.look(look).await
     }
 
-    /// A look as far as memory goes; `None` if rows that are not there were asked for.
+    /// Like `look`, but from memory only. `None` if the closure asked for rows that are not loaded.
     pub fn look_in_memory<T>(&self, look: impl FnOnce(&Look<'_>, &Records) -> T) -> Option<T> {
         self.core.try_look(&mut Brought::default(), look).ok()
     }
 
-    /// Applied state, unless apply is at work just now. Apply waits for whoever holds it, who must not wait for anything.
+    /// Locks the applied state for reading, or returns `None` if apply holds the lock. The guard blocks apply, so its
+    /// holder must not wait for anything.
     pub fn try_state(&self) -> Option<impl Deref<Target = ShardState>> {
         Some(RwLockReadGuard::map(self.core.try_read()?, |(state, _)| state))
     }
 
-    /// Waits until `look` gives `Some`, asked anew after every applied entry; `None` after `limit`, or when the shard stops or its
-    /// sealed rows cannot be read.
+    /// Waits until `look` returns `Some`, calling it again after every applied entry. Returns `None` after `limit`, or
+    /// if the shard stops or its sealed rows cannot be read.
     pub async fn wait_for<T>(&self, limit: Duration, mut look: impl FnMut(&Look<'_>) -> Option<T> + Send) -> Option<T> {
         runtime::within(limit, self.seen(&mut look)).await.flatten()
     }
@@ -146,7 +150,8 @@ impl Shard {
         }
     }
 
-    /// By what messages disappear here: this node's clock, or the log's time if that is later. A shard that nobody writes to has no time of its own.
+    /// The time used for message expiry: this node's clock, or log time if that is later. Log time alone would stand
+    /// still in an idle shard.
     pub fn now(&self) -> TimeMs {
         self.clock.now().max(self.read(|state, _| state.time()))
     }
@@ -156,14 +161,16 @@ impl Shard {
         self.core.applied()
     }
 
-    /// Follows applied entries above `after` (everything kept, if it is older than that, begins with a `Reset`).
+    /// Returns a reader of the applied entries above `after`. If `after` is older than the tail, the reader starts with
+    /// a `Reset`.
     pub fn tail(&self, after: LogIndex) -> TailReader {
         self.core.tail().reader(after)
     }
 
-    /// Records `from..=to` of a conversation, ascending, at most `records_max` of them and about `bytes_max` bytes of
-    /// bodies (at least one record if there is any). No authorisation: callers clip to what the reader may see. Records that rot
-    /// has reached are never given: [`Error::Unreadable`] names file, offset, shard and conversation.
+    /// Reads records `from..=to` of a conversation in ascending order: at most `records_max` of them and about
+    /// `bytes_max` bytes of bodies, but at least one if any exists. Does no authorization, so callers must clip the
+    /// range to what the reader may see. Corrupt records are never returned: [`Error::Unreadable`] names the file,
+    /// offset, shard and conversation.
     pub async fn history(
         &self,
         conversation: ConversationId,
@@ -177,7 +184,7 @@ impl Shard {
         read.map_err(|error| error.of_read(self.id(), conversation))
     }
 
-    /// Records that were read before, without what readers are not shown any more.
+    /// Applies current removals and expiry to records that were read earlier.
     pub async fn without_removed(&self, records: &[Record]) -> Result<Vec<Record>> {
         let now = self.now();
         let hide =
@@ -187,8 +194,8 @@ impl Shard {
         expired::without_changes(&self.core, &self.journal, shown, now).await
     }
 
-    /// Committed entries above `after` up to `upto`, from the first on, about `bytes_max` of them, at least one; nothing if the journal has
-    /// let go of the first, or it is not applied here.
+    /// Reads committed entries above `after` and up to `upto`, in order: about `bytes_max` of them, but at least one.
+    /// Returns none if the first has been purged or is not applied here yet.
     pub async fn entries(&self, after: LogIndex, upto: LogIndex, bytes_max: usize) -> Result<Vec<Entry>> {
         let (journal, shard, range) = (self.journal.clone(), self.id(), after.next()..upto.min(self.applied()).next());
         let read = runtime::blocking(move || journal.read(shard, range, bytes_max)).await;
@@ -198,8 +205,8 @@ impl Shard {
         }
     }
 
-    /// Seals what there is and waits until its segment is durable; states how many seals there are. What keeps the segment
-    /// from being made is told as soon as it is known to stay.
+    /// Seals the current generation, waits until its segment is durable, and returns the total number of seals. Fails
+    /// as soon as a persistent error prevents writing the segment.
     pub async fn seal(&self) -> Result<u64> {
         let sealing = self.core.sealing();
         let generation = self.read(|state, _| state.generation());
@@ -223,8 +230,8 @@ impl Shard {
         }
     }
 
-    /// Commits a probe and says how long that took. A shard that would refuse messages for what it holds unsealed, or has lost,
-    /// fails it.
+    /// Commits a probe and returns its latency. Fails if the shard would refuse messages because it has too much
+    /// unsealed data or has lost entries.
     pub async fn probe(&self) -> Result<Duration> {
         if self.core.unsealed_bytes() > self.proposer.unsealed_bytes_max() {
             return Err(Error::Refused { shard: self.id(), why: Capacity::NoSpace });
@@ -242,14 +249,14 @@ impl Shard {
         }
     }
 
-    /// What is wrong with it, in words for people; nothing, as a rule.
+    /// Human-readable descriptions of the shard's current problems. Usually empty.
     pub fn troubles(&self) -> Vec<String> {
         let lost = self.journal.lost(self.id()).into_iter().map(|error| error.to_string());
         let all = self.damage.iter().cloned().chain(lost).chain(self.core.sealing().troubles());
         all.chain(self.core.halted()).chain(self.troubles_with_time()).collect()
     }
 
-    /// Of who leads: elsewhere they harm nobody.
+    /// Clock problems. They are reported only on the leader, because they are harmless elsewhere.
     fn troubles_with_time(&self) -> Vec<String> {
         if !self.leads() {
             return Vec::new();
@@ -275,23 +282,23 @@ impl Shard {
         self.forward.is_some()
     }
 
-    /// Whether it leads here.
+    /// Whether this node is the shard's leader.
     pub fn leads(&self) -> bool {
         self.group.as_ref().is_some_and(|group| group.leading_term().is_some())
     }
 
-    /// Whether any of it cannot be read, so that what is not found may have been there.
+    /// Whether part of the shard is unreadable, so that data which is not found may have existed.
     pub fn is_damaged(&self) -> bool {
         !self.damage.is_empty()
     }
 
-    /// Figures for people, cheap enough to be polled; without a digest.
+    /// The shard's status, without a digest. Cheap enough to poll.
     pub fn status(&self) -> ShardStatus {
         self.figures()
     }
 
-    /// Figures for people, and the digest of everything. Walks all rows while apply waits, some 0.1 us a row in memory and 1 us a
-    /// sealed one, and reads files: not for async workers.
+    /// The shard's status with a digest of its whole state. This reads files and blocks apply while it scans all rows,
+    /// at about 0.1 us per row in memory and 1 us per sealed row. Do not call it on an async worker.
     pub fn status_with_digest(&self) -> Result<ShardStatus> {
         let (applied, digest) = {
             let state = &self.core.read().0;

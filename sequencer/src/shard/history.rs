@@ -1,8 +1,12 @@
-//! Reads records back: sealed ones from segments; of the others what is in memory from the index, the rest from entries.
+//! History reads. Sealed records come from segments, and unsealed ones from the in-memory index and their journal
+//! entries.
 //!
-//! What always holds: where things are comes from one look at the shard, so that a record is found on one side of the
-//! seam and never on both; each entry is read once, whatever it holds of the conversation; memory is bounded by the
-//! records and bytes asked for, plus one round of entries; nothing blocks an async worker.
+//! Invariants:
+//!
+//! - All locations come from one view of the shard, so a record is found as either sealed or unsealed, never both.
+//! - Each entry is read once, however many of the conversation's records it holds.
+//! - Memory is bounded by the requested records and bytes, plus one round of entries.
+//! - Nothing blocks an async worker.
 
 use std::sync::Arc;
 
@@ -23,7 +27,7 @@ use crate::{Edit, Error, ImportedRecord, Result};
 /// Entries read in one round: at most 1 MiB of them at the default entry size.
 const ENTRIES_PER_ROUND: usize = 16;
 
-/// What is asked for.
+/// A history request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wanted {
     pub(crate) conversation: ConversationId,
@@ -31,38 +35,38 @@ pub(crate) struct Wanted {
     pub(crate) to: SeqId,
     pub(crate) records_max: usize,
     pub(crate) bytes_max: usize,
-    /// What is over by then is not shown.
+    /// Messages that have expired by this time are hidden.
     pub(crate) now: TimeMs,
 }
 
-/// Where a record is.
+/// The location of an unsealed record.
 struct Place {
     seq: SeqId,
     slot: Slot,
     made_body: Option<Bytes>,
 }
 
-/// What one look at a shard says of where the wanted records are.
+/// The locations of the requested records, from one view of the shard.
 struct Look {
-    /// Those in memory and journal, ascending.
+    /// The unsealed records, in ascending order.
     places: Vec<Place>,
-    /// Everything older than the first of those held unsealed.
+    /// The segments, which hold everything before the first unsealed record.
     sealed: Arc<SegmentSet>,
     sealed_upto: SeqId,
     removed: Removed,
 }
 
-/// How often a read begins anew because what it was about to read from the journal was sealed meanwhile. The journal
-/// keeps a generation for as long as the next one takes, so that once is rare.
+/// Attempts for a read whose journal entries were sealed and purged in the meantime. The journal keeps a generation for
+/// as long as the next one takes, so even one retry is rare.
 const TRIES: usize = 3;
 
-/// The records wanted that exist, ascending.
+/// Reads the requested records that exist, in ascending order.
 pub(crate) async fn read(core: &Arc<ShardCore>, journal: &Journal, wanted: Wanted) -> Result<Vec<Record>> {
     let records = read_unchecked(core, journal, &wanted).await?;
     expired::without_changes(core, journal, records, wanted.now).await
 }
 
-/// The same, with what was edited into messages that have disappeared.
+/// Like `read`, but without hiding the changes to expired messages.
 pub(super) async fn read_unchecked(core: &Arc<ShardCore>, journal: &Journal, wanted: &Wanted) -> Result<Vec<Record>> {
     for _ in 1..TRIES {
         match read_once(core, journal, wanted).await {
@@ -111,7 +115,8 @@ fn look(state: &state::Look<'_>, held: &Records, wanted: &Wanted) -> Look {
     Look { places, sealed, sealed_upto: SeqId(first.0 - 1), removed }
 }
 
-/// The part of what is wanted that is sealed, and up to where it is all there is; read off the async workers.
+/// Reads the sealed part of the request off the async workers. Also returns the seq_id up to which the result is
+/// complete.
 async fn sealed(shard: ShardId, look: &Look, wanted: &Wanted) -> Result<(Vec<Record>, SeqId)> {
     const ALL: SeqId = SeqId(u64::MAX);
     let last = wanted.to.min(look.sealed_upto);
@@ -135,7 +140,7 @@ async fn sealed(shard: ShardId, look: &Look, wanted: &Wanted) -> Result<(Vec<Rec
     ))
 }
 
-/// A record as its segment holds it; of a removed one the body is empty.
+/// Converts a sealed record. A removed one gets an empty body.
 fn of_sealed(record: SealedRecord) -> Record {
     let head = head_of(&record);
     match record.body {
@@ -162,7 +167,8 @@ pub(super) fn head_of(record: &SealedRecord) -> RecordHead {
     }
 }
 
-/// How many places lie in the first entries. Records of one conversation rise in index, so that those of one entry are neighbours.
+/// The number of records that lie in the first round of entries. A conversation's records have ascending indexes, so
+/// those of one entry are adjacent.
 fn round_len(places: &[Place]) -> usize {
     let mut entries = 0;
     let mut last = None;
@@ -178,7 +184,7 @@ fn round_len(places: &[Place]) -> usize {
     places.len()
 }
 
-/// The entries of some places, ascending by index: from memory, else read off the async workers.
+/// Reads the entries that hold these records, in index order: from memory if cached, otherwise off the async workers.
 async fn entries(shard: ShardId, journal: &Journal, places: &[Place]) -> Result<Vec<(LogIndex, Bytes)>> {
     let mut indexes: Vec<LogIndex> = places.iter().map(|place| place.slot.index).collect();
     indexes.dedup();
@@ -211,7 +217,7 @@ fn record_at(shard: ShardId, wanted: &Wanted, place: &Place, entries: &[(LogInde
     record.map_err(|malformed| malformed.at(shard, index))
 }
 
-/// An unsealed record: what of it is in its slot, and what in the payload of its entry.
+/// Rebuilds an unsealed record from its slot and its entry's payload.
 pub(super) fn record(
     conversation: ConversationId,
     seq: SeqId,
@@ -241,7 +247,7 @@ pub(super) fn record(
     Ok(Record { head, body: source.bytes })
 }
 
-/// What of a record is read from its command.
+/// The fields of a record that come from its command.
 struct Source {
     kind: RecordKind,
     sender: UserId,
@@ -290,7 +296,7 @@ fn imported(record: ImportedRecord, command_offset: u32) -> Source {
     Source { kind, sender, client_msg_id, body_hash, body, bytes: record.body.unwrap_or_default() }
 }
 
-/// A record of a system log says all of itself in its body.
+/// A system log record holds all of these fields in its body.
 fn signal(bytes: Bytes) -> std::result::Result<Source, Malformed> {
     let not_one = Malformed { offset: 0, what: "the body of a signal" };
     let (kind, sender, client_msg_id, body_hash) = SignalBody::decode(&bytes).ok_or(not_one)?.head(&bytes);

@@ -1,7 +1,7 @@
-//! All shards of this node: opened together, stopped together.
+//! The `Sequencer`: all shards on this node, opened and stopped together.
 //!
-//! What always holds: `open` returns when every shard has a leader and everything that was ever committed is applied again here;
-//! which shard owns a bucket comes from the shards' own replicated state, never from configuration.
+//! Invariants: `open` returns once every shard has a leader and everything ever committed has been applied here. Bucket
+//! ownership comes from the shards' replicated state, never from configuration.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,33 +26,34 @@ use crate::shard::replicas::Replicas;
 use crate::shard::{SequencerOptions, Shard, Startup, around};
 use crate::{Clock, Result, SystemClock};
 
-/// A node that stops waits so long until others lead what it led. Otherwise they elect when it is gone, which takes them as long.
+/// How long a stopping node waits for its leadership transfers. Without them, its peers hold elections after it is
+/// gone, which takes as long.
 const GIVES_AWAY: Duration = Duration::from_secs(1);
 
 /// All shards of this node.
 pub struct Sequencer {
     pub(super) shards: Vec<Arc<Shard>>,
-    /// Bucket → place in `shards`.
+    /// Maps each bucket to an index in `shards`.
     pub(super) table: Box<[u16]>,
     pub(super) history: HistoryId,
     pub(super) clock: Arc<ClockAmong>,
     pub(super) running: Mutex<Running>,
     pub(super) cutter: Arc<Cutter>,
-    /// What is damaged of the log they share, if the node reads around damage.
+    /// Descriptions of the journal's corruption, in read-only recovery mode.
     pub(super) damage: Option<Vec<String>>,
 }
 
-/// What stops with the sequencer.
+/// The tasks and services that stop with the sequencer.
 #[derive(Default)]
 pub(super) struct Running {
     pub(super) ticker: Option<Ticker>,
     pub(super) asking: Option<Asking>,
     pub(super) proposers: Vec<Task<()>>,
     pub(super) others: Vec<Task<()>>,
-    /// Where other nodes reach them.
+    /// The registry through which other nodes reach the local replicas.
     pub(super) replicas: Replicas,
     pub(super) answering: Option<Answering>,
-    /// The others, if there are any.
+    /// The peers, if this node is in a cluster.
     pub(super) nodes: Option<Arc<Nodes>>,
     pub(super) memory: Memory,
 }
@@ -64,8 +65,8 @@ impl Sequencer {
         Sequencer::open_restored(options, None, journal, clock).await
     }
 
-    /// The same of shards that were restored of another history, unless it is `None`: those that are still of that one
-    /// begin the history of the options, and the next life of their outboxes, before anything else happens.
+    /// Like `open`, for shards restored from the history `from`, if given. Before anything else, shards that are still
+    /// in that history switch to the one in `options` and start a new outbox incarnation.
     pub async fn open_restored(
         options: SequencerOptions,
         from: Option<HistoryId>,
@@ -86,8 +87,8 @@ impl Sequencer {
         Opening::begin(options, from, Others::alone(), journal, clock)?.reporting_to(startup).open().await.map(Arc::new)
     }
 
-    /// Opens the shards of a node of a cluster, on each node of which every shard has a replica. Returns when a majority of them is there
-    /// and this one has all that they committed before. `listener` is where the others reach this one.
+    /// Opens the shards of a cluster node. Every shard has a replica on every node. Returns once a majority of nodes is
+    /// up and this one has everything they had committed. Peers connect to `listener`.
     pub async fn open_among(
         options: SequencerOptions,
         peering: Peering,
@@ -130,9 +131,10 @@ impl Sequencer {
         let transport: Arc<dyn Transport> = tonic.clone();
         let others = Others { voters: us.voters(), transport: Some(transport), replicas: replicas.clone() };
         let places = Places::taken(us.peering(), options.shards);
-        // Nodes that start together greet each other: each has to answer by then, though it has no replicas yet.
+        // Nodes that start together greet each other, so each must be able to answer before it has replicas.
         let answering = Answering::start(listener, us.clone(), replicas, questions.clone(), places, clock.clone());
-        // Before anything is opened: who is none of them has to hear it, and change nothing.
+        // Greet before opening anything, so that a node that does not belong to the cluster fails without changing its
+        // data.
         tonic.greet().await?;
         let opening = Opening::begin(options, None, others, journal, clock)?.reporting_to(&startup);
         let sequencer = Arc::new(opening.open().await?);
@@ -155,7 +157,8 @@ impl Sequencer {
         Opening::begin(options, None, others, journal, clock)?.open().await.map(Arc::new)
     }
 
-    /// Opens what is sound of the shards, for reading alone: no Raft runs, nothing is written, every proposal is refused.
+    /// Opens the intact part of the shards in read-only recovery mode: Raft does not run, nothing is written, and every
+    /// proposal is refused.
     pub async fn open_around_damage(
         options: SequencerOptions,
         journal: Journal,
@@ -164,7 +167,7 @@ impl Sequencer {
         around::open(options, journal, damage).await.map(Arc::new)
     }
 
-    /// Shards that only read.
+    /// Builds a sequencer in read-only recovery mode.
     pub(super) fn around(
         shards: Vec<Arc<Shard>>,
         table: Box<[u16]>,
@@ -177,12 +180,13 @@ impl Sequencer {
         Sequencer { shards, table, history, clock, running, cutter, damage: Some(damage) }
     }
 
-    /// Whether they are read around damage, and take nothing new.
+    /// Whether the node is in read-only recovery mode.
     pub fn is_read_only(&self) -> bool {
         self.damage.is_some()
     }
 
-    /// What of the log cannot be read, in words, if they are read around damage; what is wrong with each shard it says itself.
+    /// Descriptions of the unreadable parts of the journal, in read-only recovery mode. Each shard reports its own
+    /// problems.
     pub fn damage(&self) -> &[String] {
         self.damage.as_deref().unwrap_or_default()
     }
@@ -198,12 +202,13 @@ impl Sequencer {
         &self.shards[usize::from(place)]
     }
 
-    /// The shard that knows of media.
+    /// The shard that holds a media file's row.
     pub fn shard_of_media(&self, media: MediaId) -> &Arc<Shard> {
         &self.shards[usize::from(self.table[usize::from(media.home().0)])]
     }
 
-    /// The buckets at which another shard begins to own, ascending, each with that shard. They are the same as long as this runs.
+    /// The first bucket of each contiguous range, with the shard that owns it, in ascending order. The ranges do not
+    /// change while the sequencer runs.
     pub fn ranges(&self) -> Vec<(Bucket, Arc<Shard>)> {
         let begins = (0..self.table.len()).filter(|&at| at == 0 || self.table[at] != self.table[at - 1]);
         begins.map(|at| (Bucket(at as u16), self.shards[usize::from(self.table[at])].clone())).collect()
@@ -214,7 +219,7 @@ impl Sequencer {
         self.shards.binary_search_by_key(&id, |shard| shard.id()).ok().map(|place| &self.shards[place])
     }
 
-    /// A connection is closed: what proposers know of its pipelines is dropped.
+    /// Drops the proposers' pipeline state for a closed connection.
     pub fn forget_connection(&self, connection: logstore::id::ConnectionId) {
         self.shards.iter().for_each(|shard| shard.forget_connection(connection));
     }
@@ -224,7 +229,7 @@ impl Sequencer {
         self.history
     }
 
-    /// This node's clock, held within what the clocks of the other nodes agree on: what clients are told the time by.
+    /// This node's clock, clamped to agree with the other nodes'. It is the time reported to clients.
     pub fn clock(&self) -> Arc<dyn Clock> {
         self.clock.clone()
     }
@@ -234,7 +239,8 @@ impl Sequencer {
         self.clock.off_ms()
     }
 
-    /// Has others lead what is led here, stops proposers, lets what is in flight finish, stops Raft. The journal stays the caller's to close.
+    /// Transfers leadership away, stops the proposers, lets in-flight work finish, and stops Raft. The caller must
+    /// close the journal.
     pub async fn shutdown(&self) {
         let groups = self.shards.iter().filter_map(|shard| shard.group.as_ref());
         let _ = runtime::within(GIVES_AWAY, join_all(groups.map(Group::give_away))).await;

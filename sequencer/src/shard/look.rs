@@ -1,7 +1,7 @@
-//! Looks at a shard's applied state, whose rows may be in files.
+//! Reads a shard's applied state, loading rows from files as needed.
 //!
-//! What always holds: a look that finds all it asks for in memory costs no more than the lock; what it does not find is read off
-//! the async workers, looked at again, and kept for the next; what is handed out comes of one look that was complete.
+//! Invariants: a read that finds everything in memory costs only the lock. Missing rows are loaded off the async
+//! workers, the read is retried, and the rows are cached. A result always comes from one complete view.
 
 use std::sync::Arc;
 
@@ -12,15 +12,15 @@ use crate::runtime;
 use crate::state::{Brought, Look, Missing};
 use crate::{Error, Result};
 
-/// Tries of one look. Each finds out all it can, so that three are enough; and what is sealed changes every few seconds, which makes
-/// one begin anew.
+/// Maximum attempts per read. Each attempt discovers every missing row it can, so three are enough, but the sealed
+/// state changes every few seconds and that restarts the read.
 const TRIES_MAX: usize = 32;
 
-/// A look, and what came of it if it was complete.
+/// The result of a complete read, or the rows that it lacked.
 type Tried<T> = std::result::Result<T, Missing>;
 
 impl ShardCore {
-    /// What `look` makes of applied state, or what it is missing.
+    /// Runs `look` once, and returns its result or the rows that it lacked.
     pub(crate) fn try_look<T>(&self, brought: &mut Brought, look: impl FnOnce(&Look<'_>, &Records) -> T) -> Tried<T> {
         let (state, records) = &*self.read();
         let seen = Look::new(state, brought);
@@ -28,7 +28,7 @@ impl ShardCore {
         if seen.is_complete() { Ok(found) } else { Err(seen.into_missing()) }
     }
 
-    /// What `look` makes of applied state at one index; it is called again while rows it asks for are being brought.
+    /// Runs `look` on the applied state at one index, repeating it while the rows it needs are loaded.
     pub(crate) async fn look<T>(self: &Arc<Self>, mut look: impl FnMut(&Look<'_>, &Records) -> T) -> Result<T> {
         let mut brought = Brought::default();
         for _ in 0..TRIES_MAX {
@@ -45,7 +45,7 @@ impl ShardCore {
         Err(Error::Restless { shard: self.shard() })
     }
 
-    /// The same, reading where it is called: not for async workers.
+    /// Like `look`, but loads rows on the calling thread. Do not call it on an async worker.
     pub(crate) fn look_here<T>(&self, look: impl Fn(&Look<'_>) -> T) -> Result<T> {
         let mut brought = Brought::default();
         for _ in 0..TRIES_MAX {
@@ -60,7 +60,7 @@ impl ShardCore {
         Err(Error::Restless { shard: self.shard() })
     }
 
-    /// Reads what is missing.
+    /// Loads the missing rows off the async workers.
     async fn bring(&self, mut brought: Brought, missing: Missing) -> Result<Brought> {
         metrics::counter!("skein_state_looks_below_memory_total").increment(1);
         let (shard, source) = (self.shard(), self.staging().source().clone());

@@ -1,8 +1,8 @@
-//! Which sends may not be decided at once, and how many old ones a sender may have looked up.
+//! Identifies sends that apply may not decide at once, and rate-limits each sender's lookups of old ids.
 //!
-//! A message id carries the time its sender first tried. Apply tells a retry from a first attempt by the ids of its dedup
-//! window, which reaches back two minutes of log time at least: ids well inside it are decided for good at their first
-//! apply. Others may be refused now and accepted later, and their pipeline has to wait for the decision.
+//! A message id contains the time of the sender's first attempt. Apply recognizes retries through its dedup window,
+//! which covers at least two minutes of log time. An id well inside the window is decided permanently when it is first
+//! applied. Any other may be refused now and accepted later, so its pipeline must wait for the decision.
 
 use hashbrown::HashMap;
 use logstore::id::{ClientMsgId, TimeMs, UserId};
@@ -11,7 +11,7 @@ use crate::state::SKEW_MS;
 
 /// The window is never shorter than this.
 const WINDOW_MS: u64 = 120_000;
-/// What the log's time may move between the proposal and its apply.
+/// Allowance for log time advancing between a proposal and its apply.
 const SLACK_MS: u64 = 10_000;
 const _: () = assert!(SKEW_MS + SLACK_MS < WINDOW_MS, "most ids must be decidable at once");
 
@@ -26,11 +26,11 @@ pub(crate) fn time_of(id: ClientMsgId) -> TimeMs {
     TimeMs((id.0 >> 80) as u64)
 }
 
-/// Look-ups a sender may make at once: a phone that was away sends what it has kept.
+/// Burst of lookups per sender. A phone that was offline sends all its queued messages at once.
 const BURST: u64 = 512;
-/// Look-ups a sender earns a second after that.
+/// Sustained lookups per second per sender.
 const PER_SECOND: u64 = 100;
-/// Senders remembered. Above it all are forgotten, which errs on the side of the sender.
+/// Maximum senders tracked. Above it all are forgotten, which errs in the senders' favour.
 const SENDERS_MAX: usize = 16_384;
 
 /// A token bucket per sender.

@@ -1,4 +1,5 @@
-//! What the parts above ask to find media that nothing refers to: which there are, and what became of a message that was to refer to one.
+//! Queries for finding unreferenced media: lists media rows, and checks whether a message that was to refer to a file
+//! was stored.
 
 use logstore::id::{MediaId, SeqId, TimeMs};
 
@@ -10,8 +11,8 @@ use crate::store::Scanned;
 use crate::{Error, MessageName, Result};
 
 impl Shard {
-    /// Media of this shard above one, ascending, about so many, those whose bytes are gone included; and where more begin. What was created since
-    /// the last Seal is not among them.
+    /// Lists about `rows_max` of this shard's media ids above `after`, in ascending order, including files whose bytes
+    /// are deleted. Also returns the cursor for the next page. Media created since the last `Seal` is not listed.
     pub async fn sealed_media(&self, after: MediaId, rows_max: usize) -> Result<(Vec<MediaId>, Option<MediaId>)> {
         let (shard, source) = (self.id(), self.core.staging().source().clone());
         let scan = move || {
@@ -25,7 +26,8 @@ impl Shard {
         Ok((rows.iter().filter_map(|(key, _)| media(key)).collect(), next))
     }
 
-    /// Where a message is that was accepted under this name at any time, be it that its content is gone since; nothing if none was.
+    /// The seq_id of the message accepted under this id at any time, even if its content has since been removed. `None`
+    /// if there was none.
     pub async fn place_of(&self, message: MessageName) -> Result<Option<SeqId>> {
         self.fresh().await?;
         let MessageName { conversation, sender, id } = message;

@@ -1,4 +1,4 @@
-//! Shards as the parts above see them: propose, read, follow.
+//! The public shard API: proposing commands, reading state and following the log.
 
 mod answer;
 mod around;
@@ -71,7 +71,7 @@ pub use startup::Startup;
 pub use survey::Survey;
 pub use tail::{TailBatch, TailReader, TailStep};
 
-/// How a node's shards are run.
+/// Configuration of a node's shards.
 #[derive(Clone, Debug)]
 pub struct SequencerOptions {
     /// This node.
@@ -80,30 +80,30 @@ pub struct SequencerOptions {
     pub shards: u16,
     /// The history of a new cluster.
     pub history: HistoryId,
-    /// Most bytes of commands in one entry.
+    /// Maximum bytes of commands in one entry.
     pub entry_bytes_max: usize,
     /// Entries of one shard in flight.
     pub entries_in_flight: usize,
-    /// Most commands queued at one proposer.
+    /// Maximum commands queued at one proposer.
     pub queue_commands_max: usize,
-    /// Most bytes queued at one proposer.
+    /// Maximum bytes queued at one proposer.
     pub queue_bytes_max: usize,
     /// Bytes of applied entries each shard keeps for tail readers.
     pub tail_bytes: usize,
     /// Bytes of entries after which a generation is sealed.
     pub seal_bytes: u64,
-    /// Log time after which a generation is sealed that is not that large.
+    /// Age, in log time, at which a smaller generation is sealed.
     pub seal_age: Duration,
-    /// Bytes of entries a shard may hold that are not in segments: beyond, that shard refuses messages.
+    /// Maximum bytes of unsealed entries in a shard. Above it, the shard refuses messages.
     pub unsealed_bytes_max: u64,
-    /// Most bytes a second that making segments writes, all shards together.
+    /// Write rate limit for building segments, in bytes per second across all shards.
     pub seal_bytes_per_second: u64,
-    /// Whether entries stay in the journal after they are sealed, as long as its files have a place for them: for saves that tell
-    /// what came between two of them.
+    /// Whether sealed entries stay in the journal for as long as it has room, so that a backup can include the entries
+    /// since the previous one.
     pub keeps_sealed: bool,
-    /// So many consecutive seals are merged into one segment, 2 to 64.
+    /// The number of consecutive seals merged into one segment, from 2 to 64.
     pub merge_inputs: usize,
-    /// Bodies that were trimmed or recalled are gone from segments after this, if no merge comes before.
+    /// Deadline for removing trimmed or recalled bodies from segments, if no merge does so earlier.
     pub drop_within: Duration,
     /// Bytes of sealed rows of state kept in memory, all shards together.
     pub row_cache_bytes: u64,
@@ -116,16 +116,16 @@ pub struct SequencerOptions {
 pub enum Capacity {
     /// The proposer's queue is full.
     QueueFull,
-    /// No room in the journal that is certain, or too much of the shard is not sealed.
+    /// The journal has no guaranteed room, or the shard has too much unsealed data.
     NoSpace,
-    /// An earlier command of the same pipeline was not taken.
+    /// An earlier command of the same pipeline was not accepted.
     PredecessorFailed,
     /// The node is stopping or no longer leads the shard.
     NotLeading,
-    /// The node reads around damage: it takes nothing new.
+    /// The node is in read-only recovery mode.
     ReadOnly,
-    /// Whether it is a retry is written where the log cannot be read any more; or acknowledged entries of the shard are lost, and it
-    /// takes nothing new.
+    /// The part of the log needed to recognize a retry is unreadable, or the shard has lost acknowledged entries and
+    /// accepts nothing new.
     Damaged,
 }
 
@@ -142,19 +142,19 @@ impl Capacity {
     }
 }
 
-/// A command's place in its sender's pipeline: epoch is (connection, counter), `n` counts 1, 2, 3, ... within
-/// (epoch, conversation).
+/// A command's position in its sender's pipeline. An epoch is identified by (connection, counter), and `n` counts 1, 2,
+/// 3, ... within (epoch, conversation).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PipelineSlot {
     /// The sender's connection.
     pub connection: ConnectionId,
-    /// Chosen by the client; a higher one begins anew.
+    /// Chosen by the client. A higher epoch restarts the numbering.
     pub epoch: u32,
-    /// Place in (epoch, conversation), from 1.
+    /// Position within (epoch, conversation), starting at 1.
     pub n: u64,
 }
 
-/// What became of a proposal: one result per command, in order.
+/// The results of a proposal: one per command, in order.
 pub type ProposalResult = Vec<std::result::Result<Outcome, Capacity>>;
 
 /// Commands proposed together; they keep their order.
@@ -170,13 +170,13 @@ pub struct Proposal {
 /// A record with its body, as history returns it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// What apply stated.
+    /// The metadata assigned by apply.
     pub head: RecordHead,
     /// Its body; empty if it was removed, which the head's [`BodyPlace`](logstore::BodyPlace) says.
     pub body: Bytes,
 }
 
-/// Figures of a shard for people.
+/// A shard's status, for operators.
 #[derive(Clone, Debug, Default)]
 pub struct ShardStatus {
     /// The shard.
@@ -197,6 +197,6 @@ pub struct ShardStatus {
     pub buckets: u32,
     /// Digest of the state at `applied`, if it was asked for.
     pub digest: Option<u128>,
-    /// What is wrong with it, in words for people: why it cannot be sealed, say.
+    /// Human-readable descriptions of its current problems, such as why it cannot be sealed.
     pub troubles: Vec<String>,
 }

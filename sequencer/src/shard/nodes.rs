@@ -1,4 +1,4 @@
-//! The other nodes of the cluster, for what is not a shard's business; and what all of them know of each other.
+//! Node-level cluster operations: requests to peers, and the cluster metadata that all nodes share.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::rpc::{Answers, ClusterNode, Questions, Tonic, Us};
 use crate::state::Facts;
 use crate::{Command, Error, Outcome, Result};
 
-/// The ways to them, and where their questions go.
+/// The connections to peers, and the handler for their requests.
 pub(super) struct Nodes {
     pub(super) us: Arc<Us>,
     pub(super) tonic: Arc<Tonic>,
@@ -18,7 +18,7 @@ pub(super) struct Nodes {
 }
 
 impl Sequencer {
-    /// All nodes of the cluster, this one included; none if this one is alone.
+    /// All nodes of the cluster, including this one. Empty on a standalone node.
     pub fn nodes(&self) -> Vec<ClusterNode> {
         self.with_nodes().map_or_else(Vec::new, |nodes| nodes.us.nodes().to_vec())
     }
@@ -28,21 +28,21 @@ impl Sequencer {
         self.clock.hears(node)
     }
 
-    /// Asks another node what only the parts above it can answer; otherwise says in words why there is no answer.
+    /// Sends an opaque request to the higher layers of another node. On failure, returns a human-readable reason.
     pub async fn ask_node(&self, node: NodeId, question: Bytes) -> std::result::Result<Bytes, String> {
         let nodes = self.with_nodes().ok_or("this node is alone")?;
         nodes.tonic.question(node, question).await.map_err(|status| status.message().to_string())
     }
 
-    /// Answers what other nodes ask in that way, from now on.
+    /// Installs the handler for other nodes' `ask_node` requests.
     pub fn answer_nodes(&self, answers: Box<Answers>) {
         if let Some(nodes) = self.with_nodes() {
             nodes.questions.answer_with(answers);
         }
     }
 
-    /// Says something of this process or of the cluster under a name, for every node to know and keep; `None` takes it back. What is said
-    /// already costs nothing. Names begin with what they are of: `node/1`, `gateway/...`.
+    /// Sets a named item of cluster metadata, which every node stores. `None` deletes it. Setting an unchanged value
+    /// costs nothing. Names begin with their subject: `node/1`, `gateway/...`.
     pub async fn tell(&self, name: &str, value: Option<&str>) -> Result<()> {
         let shard = &self.shards()[0];
         if shard.read(|state, _| state.facts().get(name) == value) {
@@ -56,7 +56,7 @@ impl Sequencer {
         }
     }
 
-    /// All that is said of the cluster, as far as this node has heard.
+    /// The cluster metadata, as far as this node has applied it.
     pub fn facts(&self) -> Facts {
         self.shards()[0].read(|state, _| state.facts().clone())
     }

@@ -1,7 +1,7 @@
-//! Opens the shards of a node: replays, elects or finds who leads, and starts what runs beside them.
+//! Opens a node's shards: replays their logs, elects or finds their leaders, and starts their background tasks.
 //!
-//! What always holds: a replica that other nodes ask answers as soon as its group runs, for nobody elects without; what runs beside a
-//! shard is started after everything committed is applied.
+//! Invariants: a replica answers its peers as soon as its group runs, because elections depend on that. A shard's
+//! background tasks start only after everything committed has been applied.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,21 +31,22 @@ use crate::shard::startup::{Stage, Startup};
 use crate::shard::{Sequencer, SequencerOptions, Shard};
 use crate::{Clock, Command, Error, Outcome, Result};
 
-/// What redb keeps of a shard's store in memory: this part of what its rows may take. Mostly pages that lead to others.
+/// redb's cache for a shard's state store is the shard's row cache size divided by this. It holds mostly interior
+/// pages.
 const STORE_SHARE: usize = 8;
 
 /// The other nodes on which the shards have replicas.
 pub(crate) struct Others {
-    /// Of every shard of a new cluster; empty: this node alone.
+    /// The voters of every shard in a new cluster. Empty for a standalone node.
     pub(crate) voters: Vec<NodeId>,
-    /// None: there is no other node.
+    /// `None` on a standalone node.
     pub(crate) transport: Option<Arc<dyn Transport>>,
-    /// Where this node's replicas are entered for others to reach.
+    /// The registry through which peers reach this node's replicas.
     pub(crate) replicas: Replicas,
 }
 
 impl Others {
-    /// With nobody.
+    /// The settings for a standalone node.
     pub(crate) fn alone() -> Others {
         Others { voters: Vec::new(), transport: None, replicas: Replicas::default() }
     }
@@ -61,24 +62,24 @@ struct Started {
     group: Group,
 }
 
-/// What opening needs.
+/// The state needed while the shards are opened.
 pub(super) struct Opening {
     options: SequencerOptions,
-    /// The history that shards are restored of.
+    /// The history from which the shards were restored.
     restored_from: Option<HistoryId>,
     others: Others,
     journal: Journal,
-    /// Sealed blocks of all shards.
+    /// The block cache that all shards share.
     cache: Arc<BlockCache>,
     clock: Arc<ClockAmong>,
-    /// None: there is nobody to ask.
+    /// The task that polls the peers' clocks. `None` on a standalone node.
     asking: Option<Asking>,
     ticker: Ticker,
     startup: Startup,
 }
 
 impl Opening {
-    /// Nothing is open yet.
+    /// Starts the ticker and clock polling, but opens no shard yet.
     pub(super) fn begin(
         options: SequencerOptions,
         restored_from: Option<HistoryId>,
@@ -141,7 +142,7 @@ impl Opening {
         Ok(Sequencer { shards, table, history, clock: self.clock, running, cutter, damage: None })
     }
 
-    /// What each shard does by itself.
+    /// Starts each shard's background tasks.
     fn run_beside(&self, shards: &[Arc<Shard>], running: &mut Running) {
         let carrier = Arc::new(LocalCarrier::default());
         carrier.connect(shards.to_vec());
@@ -159,8 +160,8 @@ impl Opening {
         running.others.push(runtime::spawn(sealing::see_erasures_through(shards.to_vec(), journal, transport)));
     }
 
-    /// Begins the new history in the shards that are still of the one they were restored of. A crash leaves some in each: the
-    /// others follow with the same life, for it is counted from those that are left.
+    /// Starts the new history in the shards that are still in the restored one. A crash can leave some shards in each.
+    /// The remaining ones then get the same incarnation, because it is computed from them alone.
     async fn begin_history(&self, found: HistoryId, shards: &[Arc<Shard>]) -> Result<HistoryId> {
         let Some(from) = self.restored_from else { return Ok(found) };
         let history = self.options.history;
@@ -182,8 +183,8 @@ impl Opening {
         Ok(history)
     }
 
-    /// The shards that the journal has, then those that are missing of what these say. Among others all that a new cluster has are
-    /// started at once: nodes that waited for different ones first would wait for each other.
+    /// Starts the shards in the journal, then any others that their bucket table lists. In a cluster, all initial
+    /// shards start at once, because nodes that waited for different shards first would deadlock.
     async fn start_all(&self) -> Result<Vec<Started>> {
         let mut found: BTreeSet<ShardId> = self.journal.shards().into_iter().collect();
         if self.others.voters.len() > 1 {
@@ -247,12 +248,12 @@ impl Opening {
         }
     }
 
-    /// Shards that share what is configured for all: those found, or those of a new cluster.
+    /// The number of shards that share the node-wide limits: those in the journal, or those of a new cluster.
     fn shards(&self) -> u64 {
         (self.journal.shards().len() as u64).max(u64::from(self.options.shards)).max(1)
     }
 
-    /// Starts a shard's proposer, and the way to other nodes' proposers.
+    /// Starts a shard's proposer and, in a cluster, its forwarder.
     fn propose(&self, started: Started, running: &mut Running) -> Arc<Shard> {
         let Started { core, group } = started;
         let limits = ProposerLimits {
@@ -284,8 +285,8 @@ impl Opening {
         Arc::new(Shard { core, proposer, forward, group, journal, clock, merge_when, keeps_sealed, damage })
     }
 
-    /// Which shards there are: what the replayed ones say, or a new cluster's. A crash while a cluster is created
-    /// leaves some of its shards without their first command: they get the same one as the others.
+    /// The shard layout: taken from the replayed shards, or that of a new cluster. A crash during bootstrap can leave
+    /// some shards without their `Init`, and they then get the same one as the others.
     fn plan(&self, started: &[Started]) -> Plan {
         let found = started.iter().find_map(|s| Plan::of(&s.core));
         found.unwrap_or_else(|| Plan::new(self.options.history, self.options.shards))

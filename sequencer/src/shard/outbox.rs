@@ -1,8 +1,11 @@
-//! Carries a shard's effects to the shards they are for.
+//! Delivers a shard's effects to their target shards.
 //!
-//! What always holds: effects of one pair of shards go in order, one command of them in flight; they leave the
-//! outbox only by a replicated acknowledgement of what the target has *applied*. A crash anywhere repeats a step,
-//! and the numbers make the repetition harmless. Only the leader pumps.
+//! Invariants:
+//!
+//! - Effects between a pair of shards are delivered in order, with one command in flight.
+//! - They leave the outbox only through a replicated acknowledgement that the target has *applied* them.
+//! - A crash at any point repeats a step, and the effect numbers make that harmless.
+//! - Only the leader delivers.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -20,19 +23,19 @@ use crate::{Command, Outcome};
 
 /// Effects in one command.
 const EFFECTS_MAX: usize = 256;
-/// How often a shard looks whether it has become the leader: all of a node at once.
+/// How often a shard checks whether it has become the leader. All shards of a node check at the same moment.
 const LOOK: Duration = Duration::from_secs(1);
-/// First wait after a refusal; doubled up to the last.
+/// Initial backoff after a refusal. It doubles up to `BACK_OFF_LAST`.
 const BACK_OFF_FIRST: Duration = Duration::from_millis(20);
 const BACK_OFF_LAST: Duration = Duration::from_secs(2);
 
-/// The way from one shard to another's proposer. `Ok` is the number of the last effect the target has applied.
+/// Carries effects to another shard's proposer. `Ok` holds the number of the last effect that the target has applied.
 pub(crate) trait EffectCarrier: Send + Sync + 'static {
     /// Proposes `effects` (a [`Command::Effects`]) to shard `to` and waits until it is applied. Repeating it is harmless.
     fn carry(&self, to: ShardId, effects: Command) -> BoxFuture<'_, Result<u64, Stuck>>;
 }
 
-/// Why effects did not arrive. All of it is tried again.
+/// The reason why effects were not delivered. Every case is retried.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Stuck {
     #[error("refused before the log: {0:?}")]
@@ -82,8 +85,8 @@ pub(crate) async fn pump(shard: Arc<Shard>, carrier: Arc<dyn EffectCarrier>, gat
                 pairs.push(empty(shard.clone(), carrier.clone(), gate.clone(), to));
             }
         }
-        // In this order, not in one drawn by lot: a simulation does the same again. What is under way is first, for nothing else
-        // drives it, and signals may come without end.
+        // The fixed order keeps simulations deterministic. In-flight work comes first, because nothing else drives it
+        // and signals may never stop arriving.
         tokio::select! {
             biased;
             Some(done) = pairs.next(), if !pairs.is_empty() => {
@@ -95,7 +98,7 @@ pub(crate) async fn pump(shard: Arc<Shard>, carrier: Arc<dyn EffectCarrier>, gat
     }
 }
 
-/// Carries everything that waits for `to`.
+/// Delivers all pending effects for `to`.
 async fn empty(shard: Arc<Shard>, carrier: Arc<dyn EffectCarrier>, gate: Arc<EffectGate>, to: ShardId) -> ShardId {
     let mut wait = BACK_OFF_FIRST;
     while !shard.core.is_stopped() && shard.leads() {
@@ -112,7 +115,7 @@ async fn empty(shard: Arc<Shard>, carrier: Arc<dyn EffectCarrier>, gate: Arc<Eff
     to
 }
 
-/// Carries one command of effects and has it acknowledged; whether there was any.
+/// Delivers one batch of effects and commits its acknowledgement. Returns whether there were any.
 async fn step(shard: &Shard, carrier: &dyn EffectCarrier, gate: &EffectGate, to: ShardId) -> Result<bool, Stuck> {
     let Some((incarnation, first, effects)) = shard.read(|state, _| state.outbox(to, EFFECTS_MAX)) else {
         return Ok(false);
@@ -124,7 +127,7 @@ async fn step(shard: &Shard, carrier: &dyn EffectCarrier, gate: &EffectGate, to:
     let _in_flight = gate.enter().await;
     let upto = carrier.carry(to, Command::Effects { from, incarnation, first, effects }).await?;
     if upto < first {
-        // Nothing of it was applied: acknowledging that would only come back here at once.
+        // None of the batch was applied. Acknowledging that would only loop straight back here.
         return Err(Stuck::Outcome(Outcome::Effects { last: upto }));
     }
     match shard.execute(Command::AckEffects { to, incarnation, upto }).await {

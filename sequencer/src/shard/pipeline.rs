@@ -1,10 +1,16 @@
-//! What a proposer knows of its senders' pipelines: which message of which epoch comes next.
+//! A proposer's pipeline state: the next message expected in each sender's epoch.
 //!
-//! A pipeline is one connection's sends to one conversation, in an epoch the client chose, numbered 1, 2, 3, ... What
-//! always holds: message n of an epoch is taken only after n - 1 was; nothing of an epoch is taken after it
-//! ended; while one of its messages is undecided nothing further is taken; what is known belongs to one term of
-//! leadership and is empty at the beginning of the next, so that no late frame is taken on an old expectation.
-//! Forgetting is always safe: an unknown epoch begins only with its first message, so that forgotten senders begin anew.
+//! A pipeline is one connection's sends to one conversation, numbered 1, 2, 3, ... within an epoch that the client
+//! chooses.
+//!
+//! Invariants:
+//!
+//! - Message n of an epoch is accepted only after n - 1.
+//! - Nothing is accepted in an epoch that has ended.
+//! - While one of its messages is undecided, a pipeline accepts nothing further.
+//! - The state belongs to one leadership term and is empty at the start of the next, so a late frame is never accepted
+//!   on stale state.
+//! - Forgetting is always safe: an unknown epoch starts only with its first message, so forgotten senders start again.
 
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
@@ -12,17 +18,17 @@ use logstore::id::{ConnectionId, ConversationId};
 
 use crate::shard::PipelineSlot;
 
-/// Pipelines known at once; each costs 56 bytes. Above it all are forgotten, and their senders begin new epochs.
+/// Maximum pipelines tracked, at 56 bytes each. Above it all are forgotten, and their senders start new epochs.
 const PIPELINES_MAX: usize = 1 << 20;
 
-/// What to do with a message.
+/// The decision about a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It is the next one; or an earlier one, which apply tells from the first by its id.
+    /// Accept it. It is the next one, or an earlier one that apply will recognize as a retry by its id.
     Take,
-    /// One before it is undecided: ask again when that is known.
+    /// An earlier message is undecided. Ask again once it is decided.
     Hold,
-    /// One before it was not taken, or will not be.
+    /// An earlier message was not accepted, or will not be.
     Refuse,
 }
 
@@ -34,7 +40,7 @@ pub(crate) struct Pipelines {
     conversations: HashMap<ConnectionId, Vec<ConversationId>>,
 }
 
-/// Where a pipeline is.
+/// The state of one pipeline.
 #[derive(Clone, Copy, Debug)]
 struct Place {
     epoch: u32,
@@ -55,7 +61,7 @@ impl Place {
         Place { epoch, phase: Phase::Open, next: 1 }
     }
 
-    /// The place as a message of `epoch` finds it; `None` if that epoch is over.
+    /// The state as seen by a message of `epoch`. `None` if that epoch has been superseded.
     fn in_epoch(self, epoch: u32) -> Option<Place> {
         match epoch.cmp(&self.epoch) {
             std::cmp::Ordering::Less => None,
@@ -75,7 +81,7 @@ impl Place {
 }
 
 impl Pipelines {
-    /// Forgets everything unless `term` is the one that is known; whether it did.
+    /// Clears all state if `term` is not the current one. Returns whether it did.
     pub(crate) fn lead(&mut self, term: u64) -> bool {
         let is_new = self.term != term;
         if is_new {
@@ -85,14 +91,14 @@ impl Pipelines {
         is_new
     }
 
-    /// What would become of a message; takes nothing.
+    /// The verdict that a message would get, without changing any state.
     pub(crate) fn judge(&self, slot: PipelineSlot, conversation: ConversationId) -> Verdict {
         let known = self.places.get(&(slot.connection, conversation)).copied();
         let place = known.unwrap_or(Place::beginning(slot.epoch)).in_epoch(slot.epoch);
         place.map_or(Verdict::Refuse, |place| place.judge(slot.n))
     }
 
-    /// Takes a message, if it is its turn.
+    /// Accepts a message if it is in order.
     pub(crate) fn take(&mut self, slot: PipelineSlot, conversation: ConversationId) -> Verdict {
         if self.places.len() >= PIPELINES_MAX {
             metrics::counter!("skein_pipelines_forgotten_total").increment(self.places.len() as u64);
@@ -124,12 +130,12 @@ impl Pipelines {
         self.change(slot, conversation, Phase::Open, Phase::Undecided);
     }
 
-    /// The undecided message is decided, for good.
+    /// Resumes the pipeline, now that its undecided message has a final outcome.
     pub(crate) fn decided(&mut self, slot: PipelineSlot, conversation: ConversationId) {
         self.change(slot, conversation, Phase::Undecided, Phase::Open);
     }
 
-    /// Nothing more of the slot's epoch is taken.
+    /// Ends the slot's epoch, so that no more of its messages are accepted.
     pub(crate) fn end(&mut self, slot: PipelineSlot, conversation: ConversationId) {
         if let Some(place) = self.places.get_mut(&(slot.connection, conversation))
             && place.epoch == slot.epoch

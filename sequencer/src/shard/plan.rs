@@ -1,6 +1,6 @@
-//! Which shards there are and which buckets each owns.
+//! The shard layout: the set of shards and the buckets that each owns.
 //!
-//! What always holds: once a shard has had its first command this comes from the shards' own replicated state, never from
+//! Invariant: once a shard has applied its `Init`, the layout comes from the shards' replicated state, never from
 //! configuration.
 
 use std::sync::Arc;
@@ -13,25 +13,25 @@ use crate::{Command, Error, Outcome, Result};
 
 /// The version of a new cluster's bucket table.
 const FIRST_TABLE_EPOCH: u64 = 1;
-/// The first life of a shard's outbox. Lives are counted, in the shard's own state: whoever begins another one (restore,
-/// forced quorum) takes the number after the one found there, for a target tells newer from older by it alone.
+/// The first incarnation of a shard's outbox. Incarnations are counted in the shard's own state. A restore or forced
+/// quorum must use the next number, because targets tell newer from older by that alone.
 const FIRST_INCARNATION: u64 = 1;
 /// Each try looks for a leader for five seconds. On a busy machine a new cluster can be without one for longer than that.
 const INIT_RETRIES: u32 = 10;
 
-/// A cluster's history and who owns which buckets.
+/// A cluster's history id and bucket table.
 pub(super) struct Plan {
     history: HistoryId,
     table: Vec<(Bucket, Bucket, ShardId)>,
 }
 
 impl Plan {
-    /// A new cluster's.
+    /// The layout of a new cluster.
     pub(super) fn new(history: HistoryId, shards: u16) -> Plan {
         Plan { history, table: even_table(shards) }
     }
 
-    /// What an initialized shard knows.
+    /// The layout in a shard's state. `None` if it is not initialized.
     pub(super) fn of(core: &ShardCore) -> Option<Plan> {
         let state = &core.read().0;
         Some(Plan { history: state.history()?, table: state.table().1.to_vec() })
@@ -46,7 +46,7 @@ impl Plan {
         self.table.iter().map(|(.., shard)| *shard)
     }
 
-    /// Gives a shard its first command, unless it has had it. All of its replicas may.
+    /// Proposes a shard's `Init`, unless it is already initialized. Every replica may call this.
     pub(super) async fn initialize(&self, shard: &Shard) -> Result<()> {
         if shard.read(|state, _| state.history().is_some()) {
             return Ok(());
@@ -71,7 +71,7 @@ impl Plan {
     }
 }
 
-/// All buckets cut evenly over the shards of a new cluster, which are numbered from 0.
+/// Divides all buckets evenly among the shards of a new cluster, which are numbered from 0.
 pub(crate) fn even_table(shards: u16) -> Vec<(Bucket, Bucket, ShardId)> {
     let shards = usize::from(shards.max(1));
     let bound = |shard: usize| shard * Bucket::COUNT / shards;
@@ -80,7 +80,7 @@ pub(crate) fn even_table(shards: u16) -> Vec<(Bucket, Bucket, ShardId)> {
         .collect()
 }
 
-/// Bucket → place in `shards`, as one of them says of all: the states of others may not be there.
+/// Maps each bucket to an index in `shards`, using one shard's table, since the others' states may be unavailable.
 pub(super) fn table_of(plan: &Plan, shards: &[Arc<Shard>]) -> Result<Box<[u16]>> {
     let mut table = vec![u16::MAX; Bucket::COUNT].into_boxed_slice();
     for (first, last, owner) in &plan.table {
@@ -91,7 +91,7 @@ pub(super) fn table_of(plan: &Plan, shards: &[Arc<Shard>]) -> Result<Box<[u16]>>
     owned(table)
 }
 
-/// Bucket → place in `shards`, as the shards' states say.
+/// Maps each bucket to an index in `shards`, using each shard's own state.
 pub(super) fn bucket_table(shards: &[Arc<Shard>]) -> Result<Box<[u16]>> {
     let mut table = vec![u16::MAX; Bucket::COUNT].into_boxed_slice();
     for (place, shard) in shards.iter().enumerate() {

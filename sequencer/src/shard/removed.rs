@@ -1,6 +1,7 @@
-//! Bodies that readers are not shown: recalled, erased, trimmed or expired, and not yet out of every file.
+//! Hides the bodies of recalled, erased, trimmed and expired messages that are still in files.
 //!
-//! What always holds: it is as of one look at the state; a record keeps its place, its ordinal and all of its head.
+//! Invariants: the filter reflects one view of the state. A hidden record keeps its seq_id, its ordinal and its whole
+//! head.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use crate::shard::{Record, Shard};
 use crate::state::{Erasures, Look, Upkeep, changed_by};
 use crate::{Level, Result};
 
-/// What was removed of one conversation.
+/// The removals that apply to one conversation.
 pub(super) struct Removed {
     upkeep: Option<Arc<Upkeep>>,
     erasures: Erasures,
@@ -23,7 +24,7 @@ pub(super) struct Removed {
 }
 
 impl Removed {
-    /// What a state says at a time.
+    /// Captures a conversation's removals at time `now`.
     pub(super) fn of(state: &Look<'_>, conversation: ConversationId, now: TimeMs) -> Removed {
         let upkeep = state.conversation(conversation).and_then(|row| row.upkeep.clone());
         let hides_copies = state.level() >= Level::SECOND && !state.erasures().list().is_empty();
@@ -36,7 +37,7 @@ impl Removed {
         head.expires = self.end_of(&head, &body);
         let is_gone = |seq| self.upkeep.as_ref().is_some_and(|upkeep| upkeep.has_removed(seq));
         let erased = !head.kind.is_made() && self.erasures.has_removed(head.sender, head.index);
-        // What was edited into a message goes with it.
+        // A message's edits and reactions are hidden with it.
         let changes_removed = || changed_by(head.kind, &body).is_some_and(is_gone);
         if erased || is_gone(head.seq) || head.has_expired(self.now) || changes_removed() {
             head.body = BodyPlace::Removed;
@@ -47,7 +48,7 @@ impl Removed {
         Record { head, body: left.flatten().unwrap_or(body) }
     }
 
-    /// When a record disappears; 0: never. What changes a message lasts as long as that one does.
+    /// When a record expires, or 0 for never. An edit or reaction has the lifetime of the message that it changes.
     fn end_of(&self, head: &RecordHead, body: &[u8]) -> TimeMs {
         let ends = |upkeep: &&Upkeep| !upkeep.lifetimes.is_empty() && !head.kind.is_made();
         let Some(upkeep) = self.upkeep.as_deref().filter(ends) else { return TimeMs(0) };

@@ -1,7 +1,7 @@
-//! The replicas of this node, as other nodes reach them.
+//! The registry through which other nodes reach this node's replicas.
 //!
-//! What always holds: a replica answers Raft's calls as soon as its group runs, for without them no group elects; proposals are
-//! taken from the moment that its proposer is open, and handed to it in the order in which they came.
+//! Invariants: a replica answers Raft calls as soon as its group runs, because elections depend on them. Proposals are
+//! accepted once its proposer is open, and are passed to it in arrival order.
 
 use std::sync::Arc;
 
@@ -20,11 +20,11 @@ use crate::shard::CleanShards;
 use crate::shard::effect_gate::EffectGate;
 use crate::shard::forward::Leader;
 
-/// All of them, by shard. Cheap to clone.
+/// The local replicas, by shard. Cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct Replicas {
     by_shard: Arc<RwLock<HashMap<ShardId, Replica>>>,
-    /// Where their logs are; `None` of a node that is alone.
+    /// The journal that holds their logs. `None` on a standalone node.
     journal: Option<Journal>,
     effect_gate: Arc<EffectGate>,
 }
@@ -36,7 +36,7 @@ struct Replica {
 }
 
 impl Replicas {
-    /// Those of a node among others, none of which runs yet.
+    /// Creates an empty registry for a cluster node.
     pub(crate) fn over(journal: Journal) -> Replicas {
         Replicas { journal: Some(journal), ..Replicas::default() }
     }
@@ -46,19 +46,19 @@ impl Replicas {
         &self.effect_gate
     }
 
-    /// A replica's group runs.
+    /// Registers a replica whose group has started.
     pub(crate) fn started(&self, group: Group) {
         self.by_shard.write().insert(group.shard(), Replica { group, leader: None });
     }
 
-    /// A replica takes proposals from now on.
+    /// Lets a replica accept forwarded proposals.
     pub(crate) fn proposes(&self, leader: Arc<Leader>) {
         if let Some(replica) = self.by_shard.write().get_mut(&leader.shard()) {
             replica.leader = Some(leader);
         }
     }
 
-    /// Nobody reaches them any more.
+    /// Unregisters all replicas.
     pub(crate) fn close(&self) {
         self.by_shard.write().clear();
     }
@@ -68,7 +68,8 @@ impl Replicas {
         self.by_shard.read().get(&shard).map(|replica| replica.group.clone())
     }
 
-    /// What a node has acknowledged to the replica of a shard here, as long as that runs; and what is in its log, whether or not it runs.
+    /// Returns what node `by` has acknowledged to the local replica, which is known only while that runs, and the
+    /// position of the local log, which is always known.
     pub(crate) fn remembered(&self, shard: ShardId, by: NodeId) -> Remembered {
         let of_you = self.group(shard).map(|group| group.acknowledged_by(by)).unwrap_or_default();
         let log = self.journal.as_ref().map(|journal| journal.shard_log(shard)).unwrap_or_default();
@@ -82,8 +83,8 @@ impl Replicas {
         started.map(|leader| (leader.shard(), leader.core().sealing().erasure().clean_upto())).collect()
     }
 
-    /// Takes what another node hands over: before this returns it has its place among all that is proposed here. `None`: the shard
-    /// takes nothing here, or these are no bytes of a proposal.
+    /// Accepts a forwarded proposal, which is ordered among the local ones before this returns. `None` if the shard
+    /// does not accept proposals here or the bytes do not decode.
     pub(crate) fn propose(&self, shard: ShardId, proposal: Bytes) -> Option<BoxFuture<'static, Bytes>> {
         let leader = self.by_shard.read().get(&shard)?.leader.clone()?;
         match leader.take(&proposal) {

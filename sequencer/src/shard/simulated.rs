@@ -1,5 +1,5 @@
-//! Three and five whole sequencers on simulated machines, each with a replica of every shard, and clients that go to any of them: everything
-//! breaks for a while, then all is whole again. What has to hold is in `testing/invariants/`.
+//! Simulates clusters of three and five sequencers, each with a replica of every shard, and clients that use any node.
+//! Faults are injected for a while and then healed. The checks are in `testing/invariants/`.
 
 use std::time::Duration;
 
@@ -12,20 +12,20 @@ use crate::testing::cluster::Cluster;
 use crate::testing::faults::{Breakable, fault};
 use crate::testing::{Replay, seeds};
 
-/// Faults and load go on for so long.
+/// Duration of the phase with faults and load.
 const SAFETY: Duration = Duration::from_secs(12);
-/// Once everything is whole, so long until all is as it should be.
+/// Time allowed for recovery after all faults are healed.
 const LIVENESS: Duration = Duration::from_secs(20);
 const HOUR_MS: i64 = 3_600_000;
 
-/// What a seed comes to.
+/// The result of one seed.
 #[derive(Debug, PartialEq, Eq)]
 struct End {
     written: Vec<Written>,
     claimed: usize,
-    /// Commands of effects that came again.
+    /// The number of effect commands that were delivered again.
     effects_repeated: usize,
-    /// How often a node stayed away because its disk had rotted.
+    /// How often a node stayed down because its disk was corrupt.
     gave_up: usize,
     terms: u64,
     /// Segments of the first node.
@@ -34,7 +34,7 @@ struct End {
     ended: Duration,
 }
 
-/// Like any fault of the simulation of voters, or a clock that is set, a disk that rots, or one that is replaced.
+/// Injects a fault: one from the voter simulation, a clock step, disk corruption or a disk replacement.
 async fn break_something(cluster: &mut Cluster) {
     let node = cluster.nodes()[(Simulation::draw() % cluster.nodes().len() as u64) as usize];
     match Simulation::draw() % 10 {
@@ -49,7 +49,8 @@ async fn break_something(cluster: &mut Cluster) {
     }
 }
 
-/// By up to an hour, either way; the others are right, and have had time to hear that of each other.
+/// Steps one clock by up to an hour in either direction. The others are correct, and have had time to learn that of
+/// each other.
 async fn set_one_clock(cluster: &Cluster, node: NodeId) {
     cluster.nodes().iter().for_each(|other| cluster.set_clock(*other, 0));
     Simulation::sleep(Duration::from_millis(1_500)).await;
@@ -113,7 +114,7 @@ fn nodes_store_what_their_clients_send_once_and_in_order_whatever_breaks() {
         ends.len()
     );
     let is_loaded = stored > ends.len() * 300 && claimed > ends.len() * 5;
-    // One seed alone, which is looked at again, may do without.
+    // A single replayed seed need not hit every case.
     let is_broken = ends.len() < 5 || (repeated > 0 && effects > 0 && segments > 0);
     assert!(is_loaded && is_broken, "load or faults came to nothing");
 }

@@ -1,8 +1,8 @@
-//! Three nodes whose journals let go of everything as soon as it is sealed, which is twice a second: whoever was away for a moment lacks
-//! what nobody has any more, and is caught up by segments, while everything breaks.
+//! Simulates catch-up from segments under faults. Three nodes seal twice a second and purge their journals at once, so
+//! a node that is briefly away lacks entries that no peer has any more.
 //!
-//! What has to hold: what a client was told is stored is on every node, once, at the place it was told; all replicas have the same state;
-//! who follows a replica's tail gets every entry in order, or is told that some are missing.
+//! Checks that every acknowledged message is on every node exactly once, at its acknowledged seq_id, and that all
+//! replicas have the same state. A tail reader must get every entry in order, or be told of the gap.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,9 +24,9 @@ use crate::testing::network::{Net, Wires};
 use crate::testing::{Replay, SimulatedClock, open_journal, seeds};
 use crate::{Clock, Command, Outcome, Send};
 
-/// Faults and load go on for so long.
+/// Duration of the phase with faults and load.
 const SAFETY: Duration = Duration::from_secs(12);
-/// Once everything is whole, so long until all is as it should be.
+/// Time allowed for recovery after all faults are healed.
 const LIVENESS: Duration = Duration::from_secs(30);
 const SHARD: ShardId = ShardId(0);
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
@@ -48,7 +48,8 @@ fn options(node: NodeId) -> SequencerOptions {
         unsealed_bytes_max: 1 << 40,
         seal_bytes_per_second: 1 << 40,
         keeps_sealed: false,
-        // More than there are: a merge waits for seals on a thread of its own, and here is one.
+        // More than there will be, to prevent merges: a merge waits for seals on its own thread, and the simulation has
+        // only one.
         merge_inputs: 64,
         drop_within: Duration::from_secs(86_400),
         row_cache_bytes: 8 << 20,
@@ -56,7 +57,7 @@ fn options(node: NodeId) -> SequencerOptions {
     }
 }
 
-/// Where everybody writes.
+/// The group to which all writers send.
 fn group() -> ConversationId {
     ConversationId::group(1)
 }
@@ -64,18 +65,18 @@ fn group() -> ConversationId {
 /// The sequencers of the nodes that are open.
 type Open = Arc<Mutex<BTreeMap<NodeId, Arc<Sequencer>>>>;
 
-/// What was seen of replicas that were caught up.
+/// Counts of the catch-ups observed.
 #[derive(Default)]
 struct Seen {
-    /// At the end of a start.
+    /// Catch-ups seen at the end of startup.
     starting: AtomicUsize,
-    /// By whoever follows.
+    /// Catch-ups seen by a tail reader.
     following: AtomicUsize,
 }
 
-/// A node from power on until power off.
+/// Runs a node from power-on to power-off.
 async fn live(node: NodeId, disk: FaultyDisk, net: Arc<Net>, open: Open, seen: Arc<Seen>) {
-    // Nothing is kept for others while files are zeroed.
+    // Zeroing recycled files disables retention for lagging replicas.
     let sizes = JournalOptions { file_bytes: 256 << 10, reserve_files: 1, zero_recycled: true, ..Default::default() };
     let journal = open_journal(&disk, sizes);
     let replicas = Replicas::default();
@@ -86,7 +87,7 @@ async fn live(node: NodeId, disk: FaultyDisk, net: Arc<Net>, open: Open, seen: A
     let (options, log) = (options(node), journal.clone());
     let sequencer = Sequencer::open_with(options, others, journal, Arc::new(SimulatedClock)).await.unwrap();
     let shard = sequencer.shards()[0].clone();
-    // Nothing is sealed during a start: the journal has let go of entries that it never had.
+    // Nothing is sealed during startup, so a purge beyond the old end of the log means that segments were installed.
     let is_installed = log.shard_log(SHARD).purged.is_some_and(|purged| purged.index > last);
     seen.starting.fetch_add(usize::from(is_installed), Ordering::Relaxed);
     open.lock().insert(node, sequencer);
@@ -94,7 +95,7 @@ async fn live(node: NodeId, disk: FaultyDisk, net: Arc<Net>, open: Open, seen: A
     std::future::pending::<()>().await;
 }
 
-/// Every entry in order, or told from where on.
+/// Checks that the tail yields every entry in order, or reports a gap.
 async fn follow(shard: &Shard, seen: &Seen) {
     let mut last = shard.applied();
     let mut reader = shard.tail(last);
@@ -187,7 +188,7 @@ fn body(writer: u64, number: u64) -> Bytes {
     Bytes::from(words.repeat(BODY_BYTES / words.len()))
 }
 
-/// One message after the other until time is up; where each was stored.
+/// Sends messages one at a time until the deadline. Returns the seq_id and body of each.
 async fn write(open: Open, writer: u64, until: Duration) -> Vec<(SeqId, Bytes)> {
     let mut stored = Vec::new();
     while Simulation::elapsed() < until {
@@ -211,12 +212,12 @@ async fn write(open: Open, writer: u64, until: Duration) -> Vec<(SeqId, Bytes)> 
     stored
 }
 
-/// What a seed comes to.
+/// The result of one seed.
 #[derive(Debug, PartialEq, Eq)]
 struct End {
     stored: usize,
     seals: u64,
-    /// Replicas caught up at a start, and while somebody followed them.
+    /// Catch-ups during startup, and while a tail was being read.
     caught_up: (usize, usize),
     digest: u128,
 }
@@ -269,7 +270,7 @@ fn digest(sequencer: &Sequencer) -> u128 {
     sequencer.shards()[0].status_with_digest().unwrap().digest.unwrap()
 }
 
-/// Who leads, and how far each is.
+/// Describes each node's leader and progress.
 fn words(open: &Open) -> String {
     let of = |(node, sequencer): (&NodeId, &Arc<Sequencer>)| {
         let shard = &sequencer.shards()[0];

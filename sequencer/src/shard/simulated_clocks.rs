@@ -1,5 +1,5 @@
-//! Three nodes, one of which has a clock that is set wrong by an hour, either way: it is the one that leads, every time. Nobody who uses
-//! them notices, be it that another one has been away for long.
+//! Simulates three nodes in which the leader's clock is repeatedly set wrong by an hour, in either direction. Clients
+//! must not notice, even if another node has been down for a long time.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use crate::testing::faults::Breakable;
 use crate::testing::{Replay, SimulatedClock, seeds};
 
 const HOUR_MS: i64 = 3_600_000;
-/// Long enough to hand the lead over, short enough that the log's time would show it if nobody did.
+/// Long enough for a leadership transfer, and short enough that log time would reveal a missing one.
 const WRONG_FOR: Duration = Duration::from_secs(2);
-/// By then all nodes have asked what each other's clocks show.
+/// By then all nodes have polled each other's clocks.
 const ALL_ASKED: Duration = Duration::from_secs(2);
-/// Longer than clocks count of nodes that say nothing any more, where there are enough others.
+/// Longer than a silent node's clock samples stay valid when there are enough others.
 const AWAY: Duration = Duration::from_secs(11 * 60);
 
 async fn begin() -> Cluster {
@@ -27,7 +27,7 @@ async fn begin() -> Cluster {
     cluster
 }
 
-/// The clock of who leads is so far ahead, then that of who leads next, while clients write.
+/// Applies each offset in turn to the current leader's clock, while clients write.
 async fn set_clocks(cluster: &Cluster, all_ahead_ms: &[i64]) {
     let until = Simulation::elapsed() + (WRONG_FOR + ALL_ASKED) * all_ahead_ms.len() as u32;
     let clients = (0..CLIENTS).map(|number| runtime::spawn(Client::new(number, cluster.open.clone()).write(until)));
@@ -47,7 +47,7 @@ async fn set_clocks(cluster: &Cluster, all_ahead_ms: &[i64]) {
     }
 }
 
-/// Within what right clocks may differ, for messages come all the time.
+/// Messages arrive constantly, so log time must be within the tolerance between correct clocks.
 fn assert_log_time_is_right(cluster: &Cluster) {
     let now = SimulatedClock.now().0;
     for shard in cluster.open.all().iter().flat_map(|node| node.shards()) {
@@ -69,7 +69,7 @@ fn an_hour_on_the_leading_nodes_clock_changes_nothing_for_anybody() {
     }
 }
 
-/// What conversations keep is counted in the log's time: were it an hour ahead, messages would go an hour too soon.
+/// Retention is measured in log time. If that ran an hour ahead, messages would be removed an hour early.
 #[test]
 fn nor_does_it_when_only_two_are_left_to_compare_theirs() {
     for seed in seeds(1) {

@@ -1,5 +1,5 @@
-//! Names are claimed while all who lead lose power at once, again and again, and what they had sent to other shards arrives once more when
-//! others lead: each name becomes one account all the same.
+//! Simulates name claims while all leaders repeatedly lose power together, so that new leaders deliver effects again.
+//! Each name must still produce exactly one account.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use crate::testing::faults::Breakable;
 use crate::testing::{Replay, seeds};
 
 const SAFETY: Duration = Duration::from_secs(15);
-/// Once nobody loses power any more.
+/// Time allowed for recovery after the last power loss.
 const LIVENESS: Duration = Duration::from_secs(10);
 
-/// How many names there were, how many commands of effects came again, and how often who led was lost.
+/// Returns the numbers of names claimed, effect commands redelivered, and leader losses.
 async fn tell() -> [usize; 3] {
     let mut cluster = Cluster::begin(3);
     runtime::spawn(cluster.open.clone().watch());

@@ -1,5 +1,6 @@
-//! Nodes are stopped in peace, as for a new version, while clients write: one after the other, each time one that leads, so that no shard waits
-//! for an election; and all of them, the last one with nobody left to commit what it was given.
+//! Simulates graceful shutdowns, as in an upgrade, while clients write. In a rolling restart of the leaders, no shard
+//! may have to wait for an election. When all nodes stop, the last must stop even though it cannot commit its pending
+//! proposals.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,12 +16,12 @@ use crate::testing::faults::Breakable;
 use crate::testing::{Replay, seeds};
 
 const STOPS: u32 = 3;
-/// Between two: the one that was stopped is back by then, and has what it missed.
+/// Pause between stops, in which the stopped node restarts and catches up.
 const PAUSE: Duration = Duration::from_secs(3);
 /// A node that has not stopped by then never does.
 const STOPS_WITHIN: Duration = Duration::from_secs(10);
 
-/// Three nodes, and clients that write for so long.
+/// Starts three nodes, and clients that write for `writes_for`.
 async fn begin(writes_for: Duration) -> (Cluster, Vec<Task<Written>>) {
     let cluster = Cluster::begin(3);
     runtime::spawn(cluster.open.clone().watch());
@@ -39,7 +40,7 @@ async fn end(cluster: &Cluster, clients: Vec<Task<Written>>) {
     cluster.check_whole(&[]).await;
 }
 
-/// The longest time, until then, for which a shard had nobody who leads it.
+/// The longest time that any shard was without a leader, measured up to `until`.
 async fn unled(open: Arc<Open>, until: Duration) -> Duration {
     let (mut led, mut longest) = (BTreeMap::<ShardId, Duration>::new(), Duration::ZERO);
     while Simulation::elapsed() < until {
@@ -62,7 +63,7 @@ async fn one_after_the_other() {
         Simulation::sleep(PAUSE).await;
     }
     let longest = unled.done().await.expect("it is watched until the end");
-    // Nobody elects before a lease has passed.
+    // An election would have taken at least a lease.
     assert!(longest < Duration::from_millis(LEASE_MS), "a shard was led by nobody for {longest:?}");
     end(&cluster, clients).await;
 }

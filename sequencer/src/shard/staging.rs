@@ -1,7 +1,7 @@
-//! Drives the prefetch stage of a shard: what an entry touches is loaded while the entry is on its way.
+//! Drives a shard's prefetch stage, which loads the rows that an entry touches while the entry is being committed.
 //!
-//! What always holds: reads happen off the async workers; an entry is applied only when all it touches is in memory; a
-//! read that fails is tried again, and its entry waits. While every row is in memory it costs one comparison an entry.
+//! Invariants: reads happen off the async workers. An entry is applied only when all its rows are in memory. A failed
+//! read is retried while its entry waits. As long as every row is in memory, the cost is one comparison per entry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +18,12 @@ use crate::shard::tail::TailBatch;
 use crate::state::ShardState;
 use crate::store::{LoadJob, Prefetch, StateSource};
 
-/// Rows pinned for entries that are not applied yet: far more than two entries of sends can name.
+/// Maximum bytes of rows pinned for unapplied entries: far more than two entries of sends can need.
 const PINNED_BYTES_MAX: usize = 64 << 20;
-/// Between two tries of a read that failed.
+/// Delay before a failed read is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// The stage and what waits for it.
+/// The prefetch stage, and the signal for tasks waiting on it.
 pub(crate) struct Staging {
     source: Arc<dyn StateSource>,
     stage: Mutex<Stage>,
@@ -35,7 +35,7 @@ struct Stage {
 }
 
 impl Staging {
-    /// A stage above `source`.
+    /// Creates a stage that loads rows from `source`.
     pub(crate) fn new(source: Arc<dyn StateSource>) -> Staging {
         let prefetch = Prefetch::new(source.clone(), PINNED_BYTES_MAX);
         Staging { source, stage: Mutex::new(Stage { prefetch }), loaded: Notify::new() }
@@ -46,26 +46,26 @@ impl Staging {
         self.source.is_empty() || self.stage.lock().prefetch.has_room()
     }
 
-    /// Lets go of what an applied entry pinned.
+    /// Releases the rows that an applied entry pinned.
     pub(crate) fn applied(&self, index: LogIndex, state: &mut ShardState) {
         if !self.source.is_empty() {
             self.stage.lock().prefetch.applied(index, state);
         }
     }
 
-    /// Lets go of what entries after `last` pinned.
+    /// Releases the rows pinned by the entries after `last`.
     pub(crate) fn truncated(&self, last: LogIndex, state: &mut ShardState) {
         self.stage.lock().prefetch.truncate(last.next(), state);
     }
 
-    /// What is sealed has changed, and rows may leave memory from now on: reads under way read the old.
+    /// Records that the sealed state has changed and rows may now be evicted, so reads in progress are stale.
     pub(crate) fn sealed_changed(&self) {
         if !self.source.is_empty() {
             self.stage.lock().prefetch.sealed_changed();
         }
     }
 
-    /// What is below memory.
+    /// The source of rows that are not in memory.
     pub(crate) fn source(&self) -> &Arc<dyn StateSource> {
         &self.source
     }
@@ -76,8 +76,8 @@ impl Staging {
 }
 
 impl ShardCore {
-    /// Entries were handed to the log: what they touch is brought to memory meanwhile. If apply is at work just now it is left
-    /// to [`ShardCore::ready`]: whoever appends does not wait for it.
+    /// Starts prefetching the rows of newly appended entries. If apply holds the lock, this is left to
+    /// [`ShardCore::ready`], so that appending never waits for apply.
     pub(crate) fn appended(self: &Arc<Self>, entries: &[Entry]) {
         if self.staging().source.is_empty() {
             return;
@@ -93,7 +93,8 @@ impl ShardCore {
         self.load();
     }
 
-    /// Applies an entry as soon as everything it touches is in memory. What was missing once is pinned, so that each try gets further.
+    /// Applies an entry as soon as all its rows are in memory. A row that was once missing is pinned, so each attempt
+    /// makes progress.
     pub(crate) async fn apply_when_ready(
         self: &Arc<Self>,
         index: LogIndex,
@@ -120,13 +121,13 @@ impl ShardCore {
         }
     }
 
-    /// Whether everything an entry touches is in memory; if not, it is asked for.
+    /// Whether all of an entry's rows are in memory. Requests the missing ones.
     pub(crate) fn is_ready(&self, index: LogIndex, payload: &Bytes) -> bool {
         let looked = self.read();
         looked.0.has_near(payload) || self.staging().stage.lock().prefetch.ready(index, payload, &looked.0)
     }
 
-    /// Does every read that may start, here and now. After one that fails the shard is of no use.
+    /// Runs all pending loads on the calling thread. After a failure, the shard is unusable.
     pub(crate) fn load_here(&self) -> std::io::Result<()> {
         while let Some(job) = self.staging().next_load() {
             let loaded = job.run()?;
@@ -135,7 +136,7 @@ impl ShardCore {
         Ok(())
     }
 
-    /// Starts every read that may start.
+    /// Spawns every load that is ready to start.
     fn load(self: &Arc<Self>) {
         while let Some(job) = self.staging().next_load() {
             runtime::spawn(self.clone().run(job));

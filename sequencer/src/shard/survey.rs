@@ -1,7 +1,7 @@
-//! Everybody who has a row in a conversation of a shard, a few at a time.
+//! Member scan: lists, in batches, every user who has a member row in a shard.
 //!
-//! What always holds: who had one when the survey began is found, whatever is sealed and let go of meanwhile: memory is looked at first, and
-//! a row leaves it only when it is in a segment.
+//! Invariant: every user who had a row when the scan began is found, whatever is sealed and evicted meanwhile. Memory
+//! is scanned first, and a row leaves memory only once it is in a segment.
 
 use std::sync::Arc;
 
@@ -13,19 +13,19 @@ use super::core::ShardCore;
 use crate::state::Key;
 use crate::{Error, Result, runtime};
 
-/// About so many users are found in one step.
+/// Approximate number of users returned per step.
 const USERS_AT_ONCE: usize = 1024;
-/// And no more classes are looked for: each is picked out of some hundred users, however few it has.
+/// Maximum hash classes scanned per step. Each is filtered out of a few hundred users, however few it contains.
 const CLASSES_AT_ONCE: usize = 32;
 
-/// One under way.
+/// A member scan in progress.
 pub struct Survey {
     core: Arc<ShardCore>,
     next: Step,
 }
 
 enum Step {
-    /// This class of the users in memory.
+    /// Scan memory, starting at this hash class of users.
     Memory(usize),
     /// Sealed rows above this key.
     Sealed(Option<Bytes>),
@@ -33,14 +33,14 @@ enum Step {
 }
 
 impl Shard {
-    /// Begins one.
+    /// Starts a member scan.
     pub fn survey(&self) -> Survey {
         Survey { core: self.core.clone(), next: Step::Memory(0) }
     }
 }
 
 impl Survey {
-    /// Some more, of whom some may have been found before; `None` when that was all. Fails if sealed rows cannot be read.
+    /// The next batch of users, which may repeat earlier ones. `None` at the end. Fails if sealed rows cannot be read.
     pub async fn next(&mut self) -> Result<Option<Vec<UserId>>> {
         let (users, next) = match &self.next {
             Step::Memory(class) => self.in_memory(*class),

@@ -1,7 +1,7 @@
-//! The newest applied entries of a shard, kept for those who follow it.
+//! The tail: a shard's most recently applied entries, kept in memory for readers.
 //!
-//! What always holds: indexes are contiguous; memory is bounded in bytes (the newest entry is always kept); a reader
-//! gets each entry once, in order, or is told from where on.
+//! Invariants: indexes are contiguous. Memory is bounded in bytes, except that the newest entry is always kept. A
+//! reader gets each entry once and in order, or is told where it resumes after a gap.
 
 use std::collections::VecDeque;
 use std::mem::size_of;
@@ -15,13 +15,13 @@ use tokio::sync::Notify;
 
 use crate::outcome::{Applied, CommittedRecord, Outcome};
 
-/// Most entries a reader gets at once; what they weigh is bounded by the tail itself.
+/// Maximum entries returned per step. Their size is bounded by that of the tail.
 const BATCHES_PER_STEP: usize = 256;
 
 /// One applied entry as tail readers see it.
 #[derive(Clone, Debug)]
 pub struct TailBatch {
-    /// What it did.
+    /// The results of applying it.
     pub applied: Applied,
     /// The entry's payload; bodies are slices of it.
     pub payload: Bytes,
@@ -39,7 +39,7 @@ impl TailBatch {
         }
     }
 
-    /// What it holds in memory, about.
+    /// Its approximate size in memory.
     fn bytes(&self) -> usize {
         let made = |record: &CommittedRecord| record.made_body.as_ref().map_or(0, Bytes::len);
         size_of::<TailBatch>()
@@ -53,12 +53,12 @@ impl TailBatch {
     }
 }
 
-/// What a tail reader gets.
+/// One step of a tail reader.
 #[derive(Debug)]
 pub enum TailStep {
     /// The next applied entries, in order.
     Batches(Vec<Arc<TailBatch>>),
-    /// The reader fell behind what is kept: it continues above `floor`.
+    /// The reader fell behind the tail, and continues above `floor`.
     Reset {
         /// Everything up to here has to be read from the log.
         floor: LogIndex,
@@ -76,7 +76,7 @@ struct Kept {
 }
 
 struct Ring {
-    /// Each with what it weighs, so that letting go of one does not read it again.
+    /// Each batch with its size, so that eviction need not recompute it.
     batches: VecDeque<(Arc<TailBatch>, usize)>,
     bytes: usize,
     bytes_max: usize,
@@ -104,7 +104,7 @@ impl Tail {
         Tail { kept: Arc::new(Kept { ring: Mutex::new(ring), grown: Notify::new() }) }
     }
 
-    /// Adds the next entry. Readers are told by [`Tail::wake`].
+    /// Adds the next entry. Readers are woken by [`Tail::wake`].
     pub(crate) fn push(&self, batch: Arc<TailBatch>) {
         self.kept.ring.lock().push(batch);
     }
@@ -114,7 +114,7 @@ impl Tail {
         self.kept.ring.lock().clear(index);
     }
 
-    /// Forgets entries up to `index`: readers that have not got so far are told from where on.
+    /// Drops entries up to `index`. Readers that have not reached it get a `Reset`.
     pub(crate) fn forget_upto(&self, index: LogIndex) {
         self.kept.ring.lock().forget_upto(index);
     }
@@ -195,7 +195,7 @@ impl Ring {
         self.floor = floor;
     }
 
-    /// What a reader at `after` gets next; `None` if nothing yet.
+    /// The next step for a reader at `after`. `None` if there is nothing new.
     fn step(&self, after: LogIndex) -> Option<TailStep> {
         if after < self.floor {
             return Some(TailStep::Reset { floor: self.floor });

@@ -1,7 +1,8 @@
-//! Who has sent how many of a long run of messages: counted once a page, for all readers.
+//! Per-sender message counts ("tallies") for unread counts. Each page of records is counted once and cached for all
+//! readers.
 //!
-//! What always holds: only whole pages are kept, and these never grow; a tally is found only as long as nothing of its page was recalled,
-//! erased or has disappeared since it was made; what is kept is bounded in bytes.
+//! Invariants: only full pages, which cannot grow, are cached. A cached tally is used only if nothing in its page has
+//! been recalled, erased or has expired since it was made. The cache is bounded in bytes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,9 +17,10 @@ use crate::Result;
 use crate::shard::Shard;
 use crate::state::Upkeep;
 
-/// Records of a page. Up to two are read at the ends of a run, however long that is.
+/// Records per page. However long a range is, at most the two partial pages at its ends bypass the cache.
 const PAGE_RECORDS: u64 = 256;
-/// What a shard keeps: two million records of 1:1s, or a quarter of a million where sixty people write at a time.
+/// Cache size per shard. It covers two million records of 1:1s, or a quarter of a million with sixty senders active at
+/// a time.
 const KEPT_BYTES: u64 = 1 << 20;
 /// Bodies read at once.
 const READ_BYTES: usize = 1 << 20;
@@ -26,11 +28,11 @@ const READ_BYTES: usize = 1 << 20;
 /// The tallies of one shard.
 pub(crate) struct Tallies {
     pages: Cache<Page, Arc<Tally>, InBytes>,
-    /// No later entry has erased anything.
+    /// An upper bound on the last entry that erased anything.
     erased_at: AtomicU64,
 }
 
-/// A page, as of what was removed of it last.
+/// The cache key: a page, and the last entry that removed anything from it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Page {
     conversation: ConversationId,
@@ -38,18 +40,19 @@ struct Page {
     removed_at: LogIndex,
 }
 
-/// The countable records of a run.
+/// The counts of the countable records in a range.
 #[derive(Default)]
 struct Tally {
-    /// Those that are there, ascending by sender.
+    /// The number of records that are not removed, per sender, in ascending sender order.
     sent: Box<[(UserId, u64)]>,
     removed: u64,
-    /// When the first of them disappears.
+    /// When the first of them expires.
     until: Option<TimeMs>,
 }
 
 impl Shard {
-    /// How many countable records from `first` to `last` are a reader's own, or removed. All of these have to be applied, and none trimmed.
+    /// Counts the countable records from `first` to `last` that `reader` sent or that were removed. All must be
+    /// applied, and none trimmed.
     pub async fn own_or_removed(
         &self,
         conversation: ConversationId,
@@ -71,7 +74,7 @@ impl Shard {
         Ok(count)
     }
 
-    /// Of a page up to a record.
+    /// The tally of a page, up to record `last`.
     async fn tally(&self, page: Page, last: SeqId, now: TimeMs) -> Result<Arc<Tally>> {
         let (pages, is_whole) = (&self.core.tallies().pages, last.next().0 - page.first.0 == PAGE_RECORDS);
         if is_whole && let Some(kept) = pages.get(&page).filter(|kept| kept.until.is_none_or(|until| now < until)) {
@@ -80,7 +83,7 @@ impl Shard {
         let tally = Arc::new(Tally::of(&self.heads(page.conversation, page.first, last).await?));
         if is_whole {
             pages.insert(page, tally.clone());
-            // Pages that the journal has in memory are read without a pause, and there may be hundreds.
+            // Reading pages that the journal has in memory never yields, and there may be hundreds.
             crate::runtime::yield_now().await;
         }
         Ok(tally)
@@ -102,7 +105,7 @@ impl Tallies {
         Tallies { pages: Cache::with_weighter(1024, KEPT_BYTES, InBytes), erased_at: AtomicU64::new(0) }
     }
 
-    /// An entry has erased messages, or may have: tallies from before it are found no more.
+    /// Invalidates the tallies made before an entry that erased messages, or may have.
     pub(crate) fn note_erasure(&self, index: LogIndex) {
         self.erased_at.fetch_max(index.0, Ordering::AcqRel);
     }

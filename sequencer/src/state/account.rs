@@ -7,11 +7,11 @@
 //!   confirmed
 //! ```
 //!
-//! What is claimed is how the name looks, as whoever asks for it says: nothing here knows letters. Other names that it is taken for are held
-//! (`HoldName`).
+//! The command claims the name's confusable skeleton, which the proposer supplies, so apply needs no Unicode tables.
+//! Other names that it can be mistaken for are reserved with `HoldName`.
 //!
-//! What always holds: a name has one account at a time; a session is over for ever once a secret of it is presented that was exchanged before,
-//! unless it is the last one, and was a moment ago.
+//! Invariants: a name belongs to one account at a time. Presenting a refresh secret that was already exchanged ends its
+//! session permanently, unless it repeats the latest exchange shortly afterwards.
 
 use logstore::id::{ClientMsgId, ConversationId, TimeMs, UserId};
 
@@ -76,14 +76,15 @@ impl ShardState {
         self.emit(name_home(&claimed), Effect::ConfirmName { name: claimed, user }, out);
     }
 
-    /// The account exists. A claim that ended meanwhile and was taken over stays with its new account.
+    /// Confirms a claim, now that its account exists. If the claim expired and another account took the name, that
+    /// account keeps it.
     pub(super) fn confirm_name(&mut self, name: &str, user: UserId) {
         if let Some(row) = self.names.get_mut(&name.to_owned()).filter(|row| row.user == user) {
             row.confirmed = true;
         }
     }
 
-    /// Who has the name already keeps it.
+    /// Reserves a confusable name, unless it is already taken.
     pub(super) fn hold_name(&mut self, name: String, user: UserId, request: ClientMsgId) {
         let now = self.own.time;
         if self.names.get(name.as_str()).is_none_or(|row| row.is_over(now)) {
@@ -138,7 +139,7 @@ impl ShardState {
         }
         row.sessions.remove(found);
         if !is_over {
-            // A secret that was exchanged before: whoever holds the session now, one of the two has stolen it. Both are told.
+            // A reused secret means that one of the session's two holders has stolen it. Notify both.
             self.changed(user, UserId(0), out);
         }
         Err(Refusal::SessionOver)
@@ -146,7 +147,7 @@ impl ShardState {
 }
 
 impl SessionRow {
-    /// Whether it is the last exchange once more, whose answer was lost.
+    /// Whether this is a retry of the latest exchange, whose response was lost.
     fn is_repeated(&self, presented: [u8; 32], next: [u8; 32], now: TimeMs) -> bool {
         let is_same = self.previous_hash == presented && self.refresh_hash == next;
         is_same && now.0 <= self.rotated.0.saturating_add(SessionRow::REPEAT_MS)

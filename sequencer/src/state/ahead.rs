@@ -1,11 +1,11 @@
-//! The rows of an entry's sends come from memory while earlier sends are applied.
+//! CPU cache prefetching: fetches the rows of an entry's later sends while earlier ones are applied.
 //!
 //! ```text
 //!   64 sends together    hashes ──▶ tags of the tables, layer by layer ──▶ where each row is ──▶ its page
 //!   send n is applied    send n + 4: all lines of its rows    send n + 2: the lines after its id's, if that is full
 //! ```
 //!
-//! What always holds: nothing here changes state or decides an outcome.
+//! Invariant: nothing here changes state or affects an outcome.
 
 use logstore::id::ConversationName;
 
@@ -14,26 +14,26 @@ use super::send::message_key;
 use crate::codec::SendView;
 use crate::store::Sought;
 
-/// Sends whose rows are looked for together: enough to wait for many pages at once, too few for the processor to forget them again.
+/// Sends located per batch: enough to overlap many page accesses, but too few for the processor to evict them again.
 const TOGETHER: usize = 64;
-/// Sends from asking for a row to reading it: as long as it takes to come.
+/// Prefetch distance in sends, chosen to cover the memory latency.
 const AHEAD: usize = 4;
 
-/// What a send looks up.
+/// The keys that a send looks up.
 pub(super) struct SendKeys {
     /// The hash of its id.
     pub id: u64,
     pub conversation: Sought,
-    /// The sender's row, where it is asked: a 1:1's own row says who may send.
+    /// The sender's member row, needed only in groups. A 1:1's own row says who may send.
     pub member: Option<Sought>,
 }
 
-/// The sends of an entry.
+/// The prefetch state for an entry's sends.
 pub(super) struct Ahead<I> {
     later: I,
-    /// Those whose rows were looked for last.
+    /// The current batch of located sends.
     located: Vec<SendKeys>,
-    /// So many of them are applied.
+    /// How many of the batch have been applied.
     applied: usize,
 }
 
@@ -42,7 +42,7 @@ impl<'a, I: Iterator<Item = SendView<'a>>> Ahead<I> {
         Ahead { later: sends, located: Vec::with_capacity(count.min(TOGETHER)), applied: 0 }
     }
 
-    /// Of the send that is applied now. Called once for each.
+    /// Returns the keys of the send being applied, and prefetches for later ones. Call it once per send.
     pub fn next(&mut self, state: &ShardState) -> &SendKeys {
         if self.applied == self.located.len() {
             self.locate(state);
@@ -58,7 +58,8 @@ impl<'a, I: Iterator<Item = SendView<'a>>> Ahead<I> {
         &self.located[now]
     }
 
-    /// A loop for each step: the shorter the way from one wait to the next, the more of them pass together.
+    /// Locates the next batch, with one loop per step. The less work there is between cache misses, the more of them
+    /// overlap.
     fn locate(&mut self, state: &ShardState) {
         let sends = &mut self.located;
         sends.clear();

@@ -175,14 +175,15 @@ impl ShardState {
         Outcome::Done
     }
 
-    /// A `Seal` covers everything up to its own entry, what follows it there included: what is replayed above a segment
-    /// begins with a whole entry.
+    /// Marks the generation to end after this entry. A `Seal` covers its whole entry, including later commands in it,
+    /// so replay above a segment starts at an entry boundary.
     fn will_seal(&self, out: &mut Applied) -> Outcome {
         out.sealed = Some(self.generation());
         Outcome::Done
     }
 
-    /// Notes which segments are to be one. Only seals whose entry came before this one are there on every replica.
+    /// Records a merge in the layout. Only seals from earlier entries exist on every replica, so only those may be
+    /// merged.
     fn merge(&mut self, span: MergedSpan) -> Result<Outcome, Refusal> {
         let sealed = SegmentOrdinal(self.generation() - 1);
         self.own.layout.merge(span, sealed).map(|()| Outcome::Done)
@@ -225,7 +226,8 @@ impl ShardState {
         self.note_evictions();
     }
 
-    /// Once a row is only in sealed ones, who is where is asked there too.
+    /// Once a row has been evicted, membership lookups must use sealed rows too, so the complete in-memory index is
+    /// dropped.
     fn note_evictions(&mut self) {
         let Some(index) = self.whole_index_to_drop() else { return };
         self.to_drop.push(index);
@@ -237,8 +239,8 @@ impl ShardState {
     }
 }
 
-/// Calls `touch` with every key of state that an entry names, some more than once; [`Key::Shard`] apart. One that does not
-/// decode names none.
+/// Calls `touch` with every state key that an entry uses, possibly repeatedly, except [`Key::Shard`]. An entry that
+/// does not decode uses none.
 pub(crate) fn keys_of_entry(payload: &Bytes, touch: &mut impl FnMut(Key)) {
     let Ok(batch) = codec::check(payload) else { return };
     for (_, view) in batch {
@@ -259,7 +261,7 @@ pub(super) fn append(own: &mut OwnRow, row: &mut ConversationRow, accept: Accept
     row.last_ordinal.0 += u64::from(accept.kind.is_countable());
     row.last_index = out.index;
     row.last_time = own.time;
-    // What is said of reactions lasts as long as the message does that they are to.
+    // A reaction record has the lifetime of the message that it refers to.
     let said = accept.made_body.as_deref().filter(|_| !row.lifetimes().is_empty());
     let lasts_as = said.and_then(|body| changed_by(accept.kind, body)).unwrap_or(row.last_seq);
     let expires = row.expires(accept.kind, lasts_as, own.time);

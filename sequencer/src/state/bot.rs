@@ -1,7 +1,7 @@
-//! Bots: accounts that programs act for, by keys, and that belong to users.
+//! Bots: accounts that are owned by a user and driven by programs with API keys.
 //!
-//! What always holds: a bot has one owner, who knows of it, and no password; it acts as long as its owner may; keys are kept as hashes, and with
-//! a key that is dropped everybody who has shown it is signed out.
+//! Invariants: a bot has no password, and has one owner, whose row lists it. It can act only while its owner can. Keys
+//! are stored as hashes, and revoking one signs out everyone who used it.
 
 use logstore::id::{ConversationId, TimeMs, UserId};
 
@@ -10,46 +10,47 @@ use super::{ShardState, Standing, UserRow};
 use crate::command::BotStep;
 use crate::{Applied, Effect, Outcome, Refusal};
 
-/// What an account has to do with bots.
+/// An account's relation to bots.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Bots {
-    /// Nothing.
+    /// The account is not a bot and owns none.
     #[default]
     Nothing,
-    /// These are its own, the oldest first.
+    /// The account owns these bots, oldest first.
     Owns(Vec<UserId>),
-    /// It is one.
+    /// The account is a bot.
     Is(Bot),
 }
 
-/// What makes an account a bot.
+/// A bot's owner and keys.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Bot {
-    /// Whose it is.
+    /// Its owner.
     pub owner: UserId,
-    /// Its owner may do nothing, and so may it.
+    /// Whether it is suspended because its owner cannot act.
     pub rests: bool,
-    /// By what programs act for it, the oldest first.
+    /// Its API keys, oldest first.
     pub keys: Vec<BotKey>,
 }
 
-/// By what a program acts for a bot.
+/// A bot's API key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct BotKey {
-    /// Its number: that of the session of whoever has shown it. Never 0.
+    /// The key's id, which is also the session id of its users. Never 0.
     pub key: u64,
-    /// What its owner calls it.
+    /// The name given by the bot's owner.
     pub name: String,
-    /// What it is good for; nothing here knows what the bits mean.
+    /// Its permissions. The bits are not interpreted here.
     pub scopes: u32,
     /// Hash of the secret.
     pub hash: [u8; 32],
-    /// Since when it is good, log time.
+    /// Its creation time, in log time.
     pub since: TimeMs,
 }
 
 impl Bots {
-    /// Most bots of a user, whatever the configuration allows: one entry tells all of them when their owner is disabled.
+    /// Hard limit on bots per user, whatever the configuration says, because one entry notifies all of them when their
+    /// owner is disabled.
     pub const OWNED_MAX: usize = 1_000;
 
     /// The bots of a user.
@@ -57,12 +58,12 @@ impl Bots {
         if let Bots::Owns(bots) = self { bots } else { &[] }
     }
 
-    /// The bot that an account is.
+    /// The account's bot data, if it is a bot.
     pub fn bot(&self) -> Option<&Bot> {
         if let Bots::Is(bot) = self { Some(bot) } else { None }
     }
 
-    /// What it holds in memory beside itself, about.
+    /// Approximate heap memory owned by this value, in bytes.
     pub(super) fn heap_bytes(&self) -> usize {
         let keys = self.bot().map_or(&[][..], |bot| &bot.keys[..]);
         size_of_val(self.owned()) + size_of_val(keys) + keys.iter().map(|key| key.name.len()).sum::<usize>()
@@ -70,23 +71,24 @@ impl Bots {
 }
 
 impl Bot {
-    /// More programs than act for one bot, and room to exchange each key for the next.
+    /// Maximum keys per bot: more than the programs that use one, with room to rotate each key.
     pub const KEYS_MAX: usize = 16;
 }
 
 impl UserRow {
-    /// Whether it is a bot that may do anything.
+    /// Whether the account is a bot that is currently allowed to act.
     pub fn acts_as_bot(&self) -> bool {
         self.person().standing == Standing::Good && self.person().bots.bot().is_some_and(|bot| !bot.rests)
     }
 
-    /// Whether somebody who has shown this key may act for it.
+    /// Whether the holder of this key may act as the bot.
     pub fn takes_key(&self, key: u64) -> bool {
         let keys = self.person().bots.bot().map_or(&[][..], |bot| &bot.keys[..]);
         self.acts_as_bot() && keys.iter().any(|known| known.key == key)
     }
 
-    /// What it is as a bot of this user; `None`: it is somebody else's, or has a password and so a user of its own.
+    /// The account's bot data under this owner. `None` if it has another owner, or has a password and is therefore a
+    /// regular user.
     fn as_bot_of(&self, owner: UserId, rests: bool) -> Option<Bot> {
         match &self.person().bots {
             Bots::Is(bot) if bot.owner == owner => Some(Bot { rests, ..bot.clone() }),
@@ -111,7 +113,7 @@ impl ShardState {
         match () {
             () if !is_user(bot) || bot == owner => return Err(Refusal::NoSuchUser),
             () if person.bots.bot().is_some() => return Err(Refusal::NotAllowed),
-            // It is asked again. Whatever is full by now, the bot is there.
+            // A retry succeeds even if a limit has been reached since.
             () if bots.contains(&bot) => return Ok(Outcome::Done),
             () if bots.len() >= Bots::OWNED_MAX.min(most as usize) => return Err(Refusal::LimitReached),
             () => bots.push(bot),
@@ -122,7 +124,7 @@ impl ShardState {
         Ok(self.changed(owner, UserId(0), out))
     }
 
-    /// At the bot's home: whose it is, and whether that one may do anything.
+    /// On the bot's home shard: records its owner, and whether it is suspended.
     pub(super) fn bot_owned(&mut self, bot: UserId, owner: UserId, rests: bool, out: &mut Applied) {
         let owned = self.account(bot).ok().and_then(|row| row.as_bot_of(owner, rests));
         let Some(owned) = owned else {
@@ -134,7 +136,7 @@ impl ShardState {
         self.changed(bot, UserId(0), out);
     }
 
-    /// At the owner's home: there is no such bot of his.
+    /// On the owner's home shard: removes the bot from their list.
     pub(super) fn bot_gone(&mut self, bot: UserId, owner: UserId, out: &mut Applied) {
         let Ok(row) = self.account(owner) else { return };
         let owned = row.person().bots.owned();
@@ -148,7 +150,7 @@ impl ShardState {
         self.changed(owner, UserId(0), out);
     }
 
-    /// Who is to be told when the standing of an account changes, and what: its bots, or whose bot it is.
+    /// The effects of a change to an account's status, with their recipients: its bots, or its owner if it is a bot.
     pub(super) fn news_of_bots(&self, user: UserId, standing: Standing) -> Result<Vec<(UserId, Effect)>, Refusal> {
         let bots = &self.account(user)?.person().bots;
         let rests = standing != Standing::Good;
@@ -173,7 +175,7 @@ impl ShardState {
         Ok(self.changed(bot, UserId(0), out))
     }
 
-    /// Whoever is signed in by it hears that something has changed, and is asked about.
+    /// Revokes a key. Connections that use it are notified of the change and checked again.
     fn drop_key(&mut self, bot: UserId, by: UserId, key: u64, out: &mut Applied) -> Result<Outcome, Refusal> {
         let keys = &mut self.bot_mut(bot, by)?.keys;
         let before = keys.len();
@@ -184,7 +186,7 @@ impl ShardState {
         Ok(self.changed(bot, UserId(0), out))
     }
 
-    /// A bot, for whoever may change it.
+    /// Returns a bot for modification, if `by` is its owner or an administrator (0).
     fn bot_mut(&mut self, bot: UserId, by: UserId) -> Result<&mut Bot, Refusal> {
         let is_his = |bot: &&Bot| by == UserId(0) || by == bot.owner;
         self.account(bot)?.person().bots.bot().filter(is_his).ok_or(Refusal::NoSuchUser)?;

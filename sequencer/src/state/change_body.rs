@@ -1,4 +1,4 @@
-//! The bodies of records that say what has become of a message.
+//! The bodies of edit and reaction records.
 
 use bytes::Bytes;
 use logstore::RecordKind;
@@ -7,14 +7,14 @@ use logstore::id::SeqId;
 use super::Reaction;
 use crate::codec;
 
-/// The body of an edit: which message, and all that it says from now on.
+/// The body of an edit record: the edited message and its complete new content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EditBody<'a> {
-    /// The message's place.
+    /// The message's seq_id.
     pub seq: SeqId,
-    /// What it is now: extras may have come or gone.
+    /// The message's new kind. Extras may have been added or removed.
     pub kind: RecordKind,
-    /// Its body now.
+    /// The message's new body.
     pub content: &'a [u8],
 }
 
@@ -22,7 +22,7 @@ impl<'a> EditBody<'a> {
     /// Bytes before the content.
     pub const HEAD_LEN: usize = 12;
 
-    /// The bytes drawn in `docs/format.md`.
+    /// Encodes the body as described in `docs/format.md`.
     pub fn encode(&self) -> Bytes {
         codec::put_edit_body(self)
     }
@@ -33,28 +33,29 @@ impl<'a> EditBody<'a> {
     }
 }
 
-/// The body of a record that tells of reactions.
+/// The body of a reaction record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReactedBody {
-    /// The message's place.
+    /// The message's seq_id.
     pub seq: SeqId,
-    /// What the record's sender has done; `None`: several have reacted since the last one, he among them.
+    /// The change made by the record's sender. `None` if the record summarizes the reactions of several users,
+    /// including its sender.
     pub change: Option<Reacted>,
-    /// All that somebody has reacted with by now.
+    /// The message's current reaction counts.
     pub counts: Vec<Reaction>,
 }
 
-/// What somebody has done with a reaction.
+/// One user's change to a reaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reacted {
-    /// Which.
+    /// The reaction.
     pub text: String,
-    /// Else it was taken back.
+    /// True if it was added, false if it was removed.
     pub is_added: bool,
 }
 
 impl ReactedBody {
-    /// The bytes drawn in `docs/format.md`.
+    /// Encodes the body as described in `docs/format.md`.
     pub fn encode(&self) -> Bytes {
         codec::put_reacted_body(self)
     }
@@ -74,7 +75,7 @@ pub fn changed_by(kind: RecordKind, body: &[u8]) -> Option<SeqId> {
     }
 }
 
-/// What is left of the body of a record that changes a message, for somebody who does not see that message: which one.
+/// Strips the body of an edit or reaction down to the message's seq_id, for a reader who cannot see that message.
 pub fn without_content(kind: RecordKind, body: &[u8]) -> Bytes {
     let Some(seq) = changed_by(kind, body) else { return Bytes::new() };
     match kind {

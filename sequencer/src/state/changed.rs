@@ -1,61 +1,62 @@
-//! What has become of messages: which records edit them, what reactions they have, and whose.
+//! Rows that hold messages' edit and reaction state.
 //!
 //! ```text
-//!   ChangesRow    (conversation, seq / 32)                 32 neighbouring messages: a page of history looks at two or three
-//!   ReactorsRow   (conversation, seq, user hashed to 32)   who reacted to one message: of 100,000 members some 3,000 in a row
+//!   ChangesRow    (conversation, seq / 32)                 32 adjacent messages: a page of history reads two or three rows
+//!   ReactorsRow   (conversation, seq, user hashed to 32)   users who reacted to one message: about 3,000 per row of 100,000
 //! ```
 //!
-//! What always holds: lists ascend and are bounded; a reaction's count is the number of users who have its bit; a message that nobody
-//! edited or reacted to is in no row.
+//! Invariants: lists are sorted and bounded. A reaction's count equals the number of users who have its bit set. A
+//! message without edits or reactions is in no row.
 
 use logstore::id::{ClientMsgId, ConversationId, LogIndex, SeqId, UserId};
 
-/// What has become of neighbouring messages.
+/// The edit and reaction state of adjacent messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ChangesRow {
-    /// Ascending by place.
+    /// In ascending seq_id order.
     pub messages: Vec<Changed>,
 }
 
-/// What has become of one message.
+/// The edit and reaction state of one message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Changed {
-    /// Its place.
+    /// Its seq_id.
     pub seq: SeqId,
     /// The records that gave it new content, ascending.
     pub edits: Vec<SeqId>,
-    /// What it has been reacted with. A place that nobody uses any more is taken by the next one.
+    /// Its reactions. A slot whose count has dropped to 0 is reused.
     pub reactions: Vec<Reaction>,
-    /// Whether a record is still to tell of its reactions.
+    /// Whether its reaction counts have changed since a record last published them.
     pub is_untold: bool,
     /// The entry that recalled it; 0: it was not, or was never edited.
     pub recalled_at: LogIndex,
 }
 
-/// What some have reacted with.
+/// A reaction and its count.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Reaction {
     /// An emoji or a short word.
     pub text: String,
-    /// How many have.
+    /// The number of users who have this reaction.
     pub count: u32,
 }
 
-/// Some of those who reacted to a message.
+/// One hash partition of the users who reacted to a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ReactorsRow {
     /// Ascending by user.
     pub reactors: Vec<Reactor>,
 }
 
-/// Who reacted to a message.
+/// One user's reactions to a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Reactor {
-    /// Who.
+    /// The user.
     pub user: UserId,
-    /// With what: bit n is that of the message's reaction n. 0: with nothing any more.
+    /// A bit set: bit n stands for the message's reaction n. 0 means that none is left.
     pub reactions: u32,
-    /// His last changes that no record tells of, newest first: a retry is found here. 0: none.
+    /// Shortened ids of the user's latest changes that produced no record, newest first, used to recognize retries. 0
+    /// marks an empty slot.
     pub recent: [u64; 3],
 }
 
@@ -68,12 +69,12 @@ impl ChangesRow {
         seq.0 / Self::MESSAGES
     }
 
-    /// What has become of a message.
+    /// A message's edit and reaction state.
     pub fn get(&self, seq: SeqId) -> Option<&Changed> {
         self.messages.binary_search_by_key(&seq, |changed| changed.seq).ok().map(|at| &self.messages[at])
     }
 
-    /// The same for writing, made if nothing has yet.
+    /// A message's state for writing, created if absent.
     pub(super) fn entry(&mut self, seq: SeqId) -> &mut Changed {
         let found = self.messages.binary_search_by_key(&seq, |changed| changed.seq);
         let at = found.unwrap_or_else(|place| {
@@ -83,7 +84,7 @@ impl ChangesRow {
         &mut self.messages[at]
     }
 
-    /// Whether it is what apply can have made of messages of this page.
+    /// Whether apply could have produced this row.
     pub fn is_sound(&self) -> bool {
         let ascends = self.messages.windows(2).all(|pair| pair[0].seq < pair[1].seq);
         let is_page = |pair: &[Changed]| Self::page_of(pair[0].seq) == Self::page_of(pair[1].seq);
@@ -92,28 +93,28 @@ impl ChangesRow {
 }
 
 impl Changed {
-    /// Most edits of one message: whoever wants to say that much sends another one.
+    /// Maximum edits of one message. A user who needs more can send another message.
     pub const EDITS_MAX: usize = 100;
-    /// Most different reactions to one message: more are no answer but a wall.
+    /// Maximum distinct reactions to one message. More would only be clutter.
     pub const REACTIONS_MAX: usize = 32;
 
-    /// The place of a reaction that somebody has.
+    /// The slot of a reaction that at least one user has.
     pub fn place_of(&self, text: &str) -> Option<usize> {
         self.reactions.iter().position(|reaction| reaction.count > 0 && reaction.text == text)
     }
 
-    /// The reactions that somebody has.
+    /// The reactions with a nonzero count.
     pub fn counts(&self) -> impl Iterator<Item = &Reaction> {
         self.reactions.iter().filter(|reaction| reaction.count > 0)
     }
 
-    /// Where a new reaction goes; `None`: there are too many.
+    /// A slot for a new reaction. `None` if all are taken.
     pub(super) fn free_place(&self) -> Option<usize> {
         let unused = self.reactions.iter().position(|reaction| reaction.count == 0);
         unused.or((self.reactions.len() < Self::REACTIONS_MAX).then_some(self.reactions.len()))
     }
 
-    /// One more, or one less, has a reaction.
+    /// Increments or decrements a reaction's count.
     pub(super) fn count(&mut self, place: usize, text: &str, is_added: bool) {
         if place == self.reactions.len() {
             self.reactions.push(Reaction::default());
@@ -142,12 +143,12 @@ impl ReactorsRow {
         (xxhash_rust::xxh3::xxh3_64(&user.0.to_le_bytes()) % u64::from(Self::PARTS)) as u8
     }
 
-    /// What a user has done.
+    /// A user's reactions.
     pub fn get(&self, user: UserId) -> Option<&Reactor> {
         self.reactors.binary_search_by_key(&user, |reactor| reactor.user).ok().map(|at| &self.reactors[at])
     }
 
-    /// Sets what a user has done; one of whom nothing is to be known any more is taken out.
+    /// Stores a user's reactions, or removes the user if there is nothing left to record.
     pub(super) fn put(&mut self, reactor: Reactor) {
         let is_needed = reactor.reactions != 0 || reactor.recent != [0; 3];
         match self.reactors.binary_search_by_key(&reactor.user, |known| known.user) {
@@ -160,12 +161,12 @@ impl ReactorsRow {
 }
 
 impl Reactor {
-    /// Whether he has the reaction at a place.
+    /// Whether the user has the reaction in this slot.
     pub fn has(&self, place: usize) -> bool {
         self.reactions & 1 << place != 0
     }
 
-    /// Whether a change of this id was one of his last.
+    /// Whether `request` is one of the user's recent changes.
     pub(super) fn knows(&self, request: ClientMsgId) -> bool {
         self.recent.contains(&short(request))
     }
@@ -175,12 +176,12 @@ impl Reactor {
     }
 }
 
-/// Half of an id is enough among three.
+/// Folds an id to 64 bits, which is enough to distinguish three.
 fn short(id: ClientMsgId) -> u64 {
     ((id.0 >> 64) ^ id.0) as u64
 }
 
-/// Names the row of those who reacted to a message and among whom a user is.
+/// The key of the row that holds this user's reactions to a message.
 pub(super) fn reactors_of(conversation: ConversationId, seq: SeqId, user: UserId) -> (ConversationId, SeqId, u8) {
     (conversation, seq, ReactorsRow::part_of(user))
 }

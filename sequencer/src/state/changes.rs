@@ -1,8 +1,12 @@
-//! Edits of messages, and reactions to them.
+//! Applies edits and reactions.
 //!
-//! What always holds: who may not write in a conversation or does not see a message changes nothing of it; what was removed stays so,
-//! whatever was edited into it; a change that changes nothing makes no record. A large group is told what its reactions have come to, and
-//! not of each: nobody reads ten thousand records that say the same.
+//! Invariants:
+//!
+//! - A user who cannot write in a conversation, or cannot see a message, cannot change it.
+//! - A removed message stays removed, whatever was edited into it.
+//! - A change that has no effect appends no record.
+//! - A large group gets periodic reaction counts rather than one record per reaction, since nobody reads ten thousand
+//!   similar records.
 
 use logstore::id::{BodyHash, ConversationId, LogIndex, SeqId, TimeMs};
 use logstore::{BodyPlace, RecordKind};
@@ -18,7 +22,7 @@ use super::{
 use crate::codec::EDIT_HEAD_LEN;
 use crate::{Applied, CountReactions, Edit, Outcome, React, Refusal};
 
-/// Groups of more members are told of reactions together.
+/// Groups with more members than this get batched reaction counts.
 const TOLD_EACH_MAX: u32 = 200;
 
 impl ShardState {
@@ -29,11 +33,12 @@ impl ShardState {
             return Ok(known);
         }
         self.check_change(&key, edit.checked_upto, edit.seq)?;
-        // Whether this message is one of those that go is not known here: who tries again finds it gone, or the erasure over.
+        // The actor is being erased, and it is not known here whether that covers this message. A retry will find
+        // either the message gone or the erasure finished.
         if self.own.erasures.has_removed(edit.actor, LogIndex(0)) {
             return Err(Refusal::Retry);
         }
-        // What a message says now would disappear before it, or after it.
+        // An edit with a different lifetime would expire before or after its message.
         let lasts_as_long = self.conversation(key.conversation).is_some_and(|row| row.lasts_as(edit.seq));
         if !lasts_as_long || (edit.until != TimeMs(0) && self.own.time > edit.until) {
             return Err(Refusal::NotAllowed);
@@ -77,7 +82,7 @@ impl ShardState {
         self.check_change(&key, react.checked_upto, seq)?;
         let place = self.changes_of(conversation, seq).and_then(|changed| changed.place_of(&react.text));
         if place.is_some_and(|place| reactor.has(place)) == is_added {
-            // Asked for again when he has changed his mind, it is still the change that it was.
+            // Remember the id, so that a retry after the user has changed their mind is still recognized.
             reactor.note(request);
             self.put_reactor(conversation, seq, reactor);
             self.note_for_files();
@@ -136,7 +141,7 @@ impl ShardState {
         Outcome::Sent(self.append_made(key, RecordKind::REACTED, asked, body.encode(), offset, out))
     }
 
-    /// What a change is answered whose id was accepted before.
+    /// The result for a change whose id was accepted before, if it was.
     fn known_change(&self, key: &MessageKey, asked: BodyHash) -> Result<Option<Outcome>, Refusal> {
         self.check_owned(key.conversation)?;
         self.check_shown(key.conversation)?;
@@ -144,7 +149,7 @@ impl ShardState {
         known.map(|(stored, before)| repeated(stored, before, asked)).transpose()
     }
 
-    /// What every change of a message has to pass: it is new, its actor may write here, and sees the message.
+    /// The checks common to all changes: the id is admissible, and the actor may write here and can see the message.
     fn check_change(&self, key: &MessageKey, checked_upto: u64, seq: SeqId) -> Result<(), Refusal> {
         self.dedup.admit(key.id, self.own.time, checked_upto)?;
         let row = self.conversation(key.conversation).ok_or(Refusal::NoSuchConversation)?;
@@ -157,12 +162,12 @@ impl ShardState {
         if is_there && is_seen { Ok(()) } else { Err(Refusal::NoSuchRecord) }
     }
 
-    /// What has become of a message.
+    /// A message's edit and reaction state.
     fn changes_of(&self, conversation: ConversationId, seq: SeqId) -> Option<&Changed> {
         self.changes.get(&(conversation, ChangesRow::page_of(seq)))?.get(seq)
     }
 
-    /// The same for writing. What was said of messages that are trimmed goes with the first change beside them.
+    /// A message's state for writing. Also drops the state of trimmed messages in the same row.
     pub(super) fn changed_mut(&mut self, conversation: ConversationId, seq: SeqId) -> &mut Changed {
         let row = self.conversations.get_mut(&conversation).expect("callers have looked at it");
         let floor = row.floor().before;
@@ -184,7 +189,7 @@ impl ShardState {
         self.reactors.get_mut(&key).expect("inserted if it was absent").put(reactor);
     }
 
-    /// Takes over what has become of messages where they come from.
+    /// Imports messages' edit and reaction state.
     pub(super) fn import_changes(
         &mut self,
         conversation: ConversationId,
@@ -203,7 +208,7 @@ impl ShardState {
         Ok(())
     }
 
-    /// A message is recalled: its edits go with it, from files too, and nobody has reacted to it.
+    /// Handles a recall: the message's edits are removed with it, from files too, and its reactions are cleared.
     pub(super) fn recall_changes(&mut self, conversation: ConversationId, seq: SeqId, index: LogIndex) {
         for part in 0..ReactorsRow::PARTS {
             let key = (conversation, seq, part);
@@ -220,7 +225,7 @@ impl ShardState {
 }
 
 impl ConversationRow {
-    /// Notes that something has become of a message, so that whoever reads others need not look.
+    /// Extends the range of changed messages, so that readers of other messages can skip the lookup.
     fn note_changed(&mut self, seq: SeqId) {
         let known = self.upkeep.as_ref().and_then(|upkeep| upkeep.changed);
         let (first, last) = known.unwrap_or((seq, seq));
@@ -232,7 +237,7 @@ impl ConversationRow {
 }
 
 impl Upkeep {
-    /// Whether something may have become of a message: only then is there a row to look at.
+    /// Whether a message may have edits or reactions. If not, there is no row to read.
     pub fn may_have_changed(&self, seq: SeqId) -> bool {
         self.changed.is_some_and(|(first, last)| (first..=last).contains(&seq))
     }

@@ -1,6 +1,7 @@
-//! Members who confirm that they have read what their group announces.
+//! Members' confirmations that they have read the group's announcement.
 //!
-//! What always holds: only what is announced now is confirmed, and only by members; how many have is counted as they do, and as they leave.
+//! Invariants: only the current announcement can be confirmed, and only by members. The count is updated as members
+//! confirm and as they leave.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use super::{GroupSettings, ShardState};
 use crate::{GroupEdited, Outcome, Refusal};
 
 impl GroupSettings {
-    /// Something else is announced by this record, or nothing any more: nobody has confirmed it.
+    /// Resets the confirmations when record `seq` sets or clears the announcement.
     pub(super) fn note_announcement(&mut self, what: &GroupEdited, seq: SeqId) {
         if let GroupEdited::Announced(text) = what {
             self.announced = if text.is_empty() { SeqId(0) } else { seq };
@@ -20,7 +21,7 @@ impl GroupSettings {
 }
 
 impl ShardState {
-    /// Makes no record: ten thousand that say the same would be read by nobody.
+    /// Records a confirmation. It appends no record, since nobody would read ten thousand identical ones.
     pub(super) fn confirm(&mut self, group: ConversationId, user: UserId, seq: SeqId) -> Result<Outcome, Refusal> {
         self.check_owned(group)?;
         self.check_shown(group)?;
@@ -38,7 +39,7 @@ impl ShardState {
         Ok(Outcome::Done)
     }
 
-    /// Who leaves has confirmed nothing: who comes back is asked again.
+    /// Clears the confirmations of members who left, so that they are asked again if they return.
     pub(super) fn forget_confirmed(&mut self, group: ConversationId, left: &[UserId]) {
         let announced = self.announced(group);
         if announced == SeqId(0) {
@@ -52,7 +53,7 @@ impl ShardState {
         }
     }
 
-    /// The record by which something is announced; 0: nothing is.
+    /// The record of the current announcement, or 0 if there is none.
     fn announced(&self, group: ConversationId) -> SeqId {
         let settings = self.conversation(group).and_then(|row| row.settings.as_ref());
         settings.map_or(SeqId(0), |settings| settings.announced)

@@ -6,7 +6,7 @@ use logstore::id::{BodyHash, ClientMsgId, LogIndex, Ordinal, SeqId, TimeMs, User
 
 use super::{GroupSettings, Upkeep};
 
-/// What a shard knows of a conversation.
+/// A conversation's state in its shard.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ConversationRow {
     /// Its newest record; 0 if none.
@@ -21,53 +21,55 @@ pub struct ConversationRow {
     pub direct: Option<DirectRow>,
     /// Present for a group.
     pub group: Option<Box<GroupRow>>,
-    /// Present if something was removed of it, or it has a retention of its own. Shared between the generations of state.
+    /// Present if anything was removed from it, or it has its own retention policy. Shared between generations of
+    /// state.
     pub upkeep: Option<Arc<Upkeep>>,
-    /// Present for a group that says more than its name; here and not in `group`, so that a message finds at once that there is nothing
-    /// to ask. Shared like `upkeep`.
+    /// Present for a group with settings beyond its name. It is here rather than in `group`, so that a send sees at
+    /// once that there is nothing to check. Shared like `upkeep`.
     pub settings: Option<Arc<GroupSettings>>,
 }
 
 /// A 1:1's grants: bit 0 written by the lower user's home, bit 1 by the higher's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct DirectRow {
-    /// Which homes have spoken.
+    /// The home shards that have reported.
     pub heard: u8,
-    /// Which homes say that their user exists.
+    /// The home shards that report that their user exists.
     pub exists: u8,
-    /// Which homes let the lower user send.
+    /// The home shards that let the lower user send.
     pub low: u8,
-    /// Which homes let the higher user send.
+    /// The home shards that let the higher user send.
     pub high: u8,
 }
 
 impl DirectRow {
-    /// Whether both homes have spoken and both users exist.
+    /// Whether both home shards have reported and both users exist.
     pub fn is_open(&self) -> bool {
         self.heard == 3 && self.exists == 3
     }
 
-    /// Whether the home of one of the two lets the other one write: of the lower one, or of the higher.
+    /// Whether one user's home shard lets the other user write. `of_lower` selects the lower user's home, otherwise the
+    /// higher's.
     pub fn admits_other(&self, of_lower: bool) -> bool {
         let bits = if of_lower { self.high & 1 } else { self.low & 2 };
         bits != 0
     }
 }
 
-/// What only groups have.
+/// The part of a conversation's row that only groups have.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct GroupRow {
     /// Its name.
     pub name: String,
     /// Its owner.
     pub owner: UserId,
-    /// Who created it.
+    /// Its creator.
     pub creator: UserId,
     /// The request that created it.
     pub request: ClientMsgId,
-    /// Hash of what was asked for then: the request repeated asks for the same.
+    /// Hash of the creation request's content, which a retry must match.
     pub asked: BodyHash,
-    /// Members now.
+    /// The current number of members.
     pub member_count: u32,
     /// When it was created, log time.
     pub created: TimeMs,

@@ -1,4 +1,4 @@
-//! Moving members' cursors: only forward, no record, nothing refused.
+//! Moves members' cursors. They only move forward, append no record, and are never refused.
 
 use logstore::id::{ConversationId, Ordinal, SeqId, UserId};
 
@@ -13,7 +13,8 @@ impl ShardState {
         Outcome::Done
     }
 
-    /// Moves that lead beyond what the member may see, or nowhere, are passed over: the service has told the client.
+    /// Ignores a move that does not advance, or goes beyond what the member may see. The service has already responded
+    /// to the client.
     fn move_cursor(&mut self, step: &CursorMove, out: &mut Applied) {
         let key = (step.conversation, step.user);
         let Some(conversation) = self.conversations.get(&step.conversation).filter(|row| !row.is_hidden()) else {
@@ -47,7 +48,7 @@ impl ShardState {
 }
 
 impl MemberRow {
-    /// How far the member is, as others are told.
+    /// The member's cursors, as delivered to others.
     pub(super) fn cursor(&self, conversation: ConversationId, user: UserId) -> CursorMoved {
         let MemberRow { delivered, read, read_ordinal, .. } = *self;
         CursorMoved { conversation, user, delivered, read, read_ordinal, kept: None }

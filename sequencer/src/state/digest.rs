@@ -1,7 +1,7 @@
-//! A digest of the state, equal on every replica at the same index, wherever its rows are.
+//! A digest of the state. It is equal on all replicas at the same index, wherever their rows are stored.
 //!
-//! What always holds: the digests of rows are added, so that neither their order matters nor what is in memory of them. Places and
-//! figures say nothing that other rows do not say, and are left out.
+//! Invariant: row digests are summed, so the result depends neither on their order nor on which are in memory.
+//! Membership index rows (`Place`) and counters (`Figures`) are derived from other rows, and are left out.
 
 use std::hash::{Hash, Hasher};
 use std::io;
@@ -11,11 +11,11 @@ use xxhash_rust::xxh3::Xxh3;
 use super::{Key, ShardState};
 use crate::store::{Row, Table, Weigh};
 
-/// Rows that are read from below memory at once.
+/// Sealed rows read per batch.
 const ROWS_AT_ONCE: usize = 4096;
 
 impl ShardState {
-    /// A digest of everything, for a state that is whole. Walks all rows: for tests and operators.
+    /// The digest of a state that is entirely in memory. It scans all rows, so it is for tests and operators.
     pub fn digest(&self) -> u128 {
         assert!(self.is_whole, "rows of this state are in files, too");
         self.digest_of_own()
@@ -31,8 +31,8 @@ impl ShardState {
             .wrapping_add(digest_rows(11, self.uploads.iter()))
     }
 
-    /// A digest of everything. May read all sealed rows from files: not for async workers, and while it takes nothing is
-    /// applied.
+    /// The digest of the whole state. It may read all sealed rows from files, and blocks apply meanwhile. Do not call
+    /// it on an async worker.
     pub fn digest_over_sealed(&self) -> io::Result<u128> {
         if self.is_whole {
             return Ok(self.digest());
@@ -60,7 +60,7 @@ impl ShardState {
         }
     }
 
-    /// The shard's own row and what is always in memory.
+    /// The digest of the shard's own row and the other always-resident state.
     fn digest_of_own(&self) -> u128 {
         let mut own = Xxh3::new();
         (self.applied.0, self.dedup.bounds(), &self.own).hash(&mut own);
@@ -75,7 +75,7 @@ impl ShardState {
             .wrapping_add(digest_rows(6, self.inboxes.iter()))
     }
 
-    /// 0 for a row that memory has a newer one of, or that is not part of the digest.
+    /// A sealed row's digest, or 0 if memory has a newer version or the row is not part of the digest.
     fn digest_of_sealed(&self, key: &Key, row: &Row) -> u128 {
         match (key, row) {
             (Key::Conversation(id), Row::Conversation(row)) => sealed(0, &self.conversations, id, row),

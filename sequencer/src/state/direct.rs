@@ -1,4 +1,4 @@
-//! Opening the 1:1 of two users.
+//! Opens the 1:1 conversation of two users.
 //!
 //! ```text
 //!  initiator's home          peer's home           the conversation's shard
@@ -7,9 +7,9 @@
 //!      └────────GrantDirect─────┼──GrantDirect────▶ open when both homes have spoken and both users exist
 //! ```
 //!
-//! What always holds: each bit of a [`DirectRow`] is written by one home alone. A home speaks for its user when the 1:1 is opened, and
-//! from then on whenever that one lets the other write or does so no more. A repeated `OpenDirect` emits nothing, unless the peer did
-//! not exist before.
+//! Invariants: each bit of a [`DirectRow`] is written by only one home shard. A home shard reports for its user when
+//! the 1:1 is opened, and again whenever that user starts or stops letting the other write. A repeated `OpenDirect`
+//! emits nothing, unless the peer did not exist the previous time.
 
 use logstore::id::{ConversationId, ConversationName, LogIndex, Ordinal, SeqId, UserId};
 
@@ -46,7 +46,7 @@ impl ShardState {
         Ok(Outcome::Done)
     }
 
-    /// At the peer's home: says whether there is such a user, and lets both write if so.
+    /// On the peer's home shard: reports whether the user exists and, if so, grants write permissions.
     pub(super) fn open_peer(&mut self, initiator: UserId, peer: UserId, out: &mut Applied) {
         if !is_user(initiator) || !is_user(peer) {
             return;
@@ -63,14 +63,14 @@ impl ShardState {
         self.emit(ConversationId::system(initiator), Effect::PeerAnswered { initiator, peer, exists }, out);
     }
 
-    /// At the initiator's home: what the peer's home found.
+    /// On the initiator's home shard: records whether the peer exists.
     pub(super) fn peer_answered(&mut self, initiator: UserId, peer: UserId, exists: bool) {
         if self.relation(initiator, peer).is_some_and(|row| row.peer == Peer::Asked) {
             self.relate(initiator, peer, if exists { Peer::Known } else { Peer::Unknown });
         }
     }
 
-    /// At the conversation's shard: what one home says.
+    /// On the conversation's shard: records one home shard's permissions.
     pub(super) fn grant_direct(
         &mut self,
         conversation: ConversationId,
@@ -83,14 +83,14 @@ impl ShardState {
         if (home_of != low && home_of != high) || !self.owns(conversation) {
             return;
         }
-        // Notes to self have one home, which speaks for both sides.
+        // Notes to self have one home shard, which reports for both sides.
         let home = u8::from(home_of == low) | u8::from(home_of == high) << 1;
         if self.conversation(conversation).is_none() {
             self.conversations.insert(conversation, empty_direct(out));
             self.figures.conversations += 1;
         }
         let row = self.conversations.get_mut(&conversation).expect("inserted if it was absent");
-        // Whose account is gone or disabled goes on with nothing.
+        // A user whose account is deleted or disabled loses their draft.
         if !may_send[usize::from(home_of != low)] {
             row.end_draft(home_of);
         }
@@ -105,7 +105,7 @@ impl ShardState {
         }
     }
 
-    /// Makes both users of a 1:1 members of it that are not; they see what comes from now on.
+    /// Creates the missing member rows of a 1:1's two users. They see records from now on.
     pub(super) fn seat_both(&mut self, conversation: ConversationId, index: LogIndex) {
         let Some(row) = self.conversation(conversation) else { return };
         let joined = MemberRow::joined(row.last_seq.next(), row.last_ordinal, Role::Member, index);
@@ -116,7 +116,7 @@ impl ShardState {
         }
     }
 
-    /// At a home: tells the conversation's shard what this home lets both sides do.
+    /// On a home shard: sends its permissions for both users to the conversation's shard.
     fn grant(&mut self, home_of: UserId, other: UserId, exists: bool, out: &mut Applied) {
         let conversation = ConversationId::direct(home_of, other);
         let row = self.user(home_of);
@@ -127,7 +127,7 @@ impl ShardState {
         self.emit(conversation, effect, out);
     }
 
-    /// The same, once the 1:1 has been opened: before that there is nothing to change.
+    /// Resends the permissions if the 1:1 has been opened. Before that, there is nothing to update.
     pub(super) fn grant_again(&mut self, home_of: UserId, other: UserId, out: &mut Applied) {
         if self.relation(home_of, other).is_some() {
             self.grant(home_of, other, true, out);
@@ -140,7 +140,7 @@ impl ShardState {
 }
 
 impl DirectRow {
-    /// Takes over what a home (bit 0, bit 1 or both) says.
+    /// Stores the report of the home shards in the mask `home` (bit 0, bit 1 or both).
     fn hear(&mut self, home: u8, [low, high]: [bool; 2], exists: bool) {
         let set = |bits: &mut u8, on: bool| *bits = if on { *bits | home } else { *bits & !home };
         set(&mut self.heard, true);
@@ -150,7 +150,7 @@ impl DirectRow {
     }
 }
 
-/// Whether an id can be a user's: nobody is 0, and two of them must fit into a conversation's id.
+/// Whether this is a valid user id: nonzero, and small enough that two fit in a conversation id.
 pub(super) fn is_user(user: UserId) -> bool {
     (1..ConversationId::ID_LIMIT).contains(&user.0)
 }

@@ -1,7 +1,8 @@
-//! What a member has begun to write in a conversation and not sent: his devices go on with it.
+//! Drafts: a member's unsent text in a conversation, shared between their devices.
 //!
-//! What always holds: the newest one in the log counts, and his next message there ends it. So it lies where a message looks anyway: of a 1:1 in
-//! the conversation's row, of a group in the member's.
+//! Invariants: the latest draft in the log wins, and the member's next message in that conversation clears it. It is
+//! therefore stored in a row that a send reads anyway: the conversation's row for a 1:1, and the member's row for a
+//! group.
 
 use std::sync::Arc;
 
@@ -38,13 +39,13 @@ impl ShardState {
 }
 
 impl ConversationRow {
-    /// What a member has begun to write here.
+    /// A member's draft in this conversation.
     pub fn draft<'a>(&'a self, user: UserId, member: &'a MemberRow) -> Option<&'a Arc<str>> {
         let of_direct = || self.upkeep.as_ref()?.drafts.iter().find(|(of, _)| *of == user).map(|(_, text)| text);
         member.personal.as_ref().and_then(|personal| personal.draft.as_ref()).or_else(of_direct)
     }
 
-    /// A message of a user ends his draft in a 1:1. Asked at every message: hardly any row has something to look at.
+    /// Clears a user's draft in a 1:1. It runs for every message, but almost no row has a draft to check.
     pub(super) fn end_draft(&mut self, user: UserId) {
         let has_draft = |upkeep: &Arc<Upkeep>| upkeep.drafts.iter().any(|(of, _)| *of == user);
         if self.upkeep.as_ref().is_some_and(has_draft) {
@@ -62,12 +63,12 @@ impl ConversationRow {
 }
 
 impl MemberRow {
-    /// Whether its user has begun to write in this group.
+    /// Whether the member has a draft in this group.
     pub(super) fn has_draft(&self) -> bool {
         self.personal.as_ref().is_some_and(|personal| personal.draft.is_some())
     }
 
-    /// He has written something, or is gone.
+    /// Clears the draft, because the member sent a message or left.
     pub(super) fn end_draft(&mut self) {
         if self.has_draft() {
             self.keep(|personal| personal.draft = None);

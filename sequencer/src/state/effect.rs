@@ -1,11 +1,15 @@
-//! Outbox and inbox: what shards ask of each other is done once, in order, also across a restart of either.
+//! Outboxes and inboxes, which apply effects between shards exactly once and in order, even across restarts.
 //!
-//! Effects to one shard are numbered 1, 2, 3, ... within an incarnation of the sender. What always holds:
-//! - the inbox applies exactly the next number, ignores old ones, refuses gaps; a newer incarnation begins at 1 again,
-//!   an older one is dropped. (A sender that fell back to an older life numbers anew: its effects would be taken for old.)
-//! - the outbox loses an effect only to a replicated acknowledgement of its own incarnation;
-//! - effects are never refused for room: only client commands are, see [`ShardState::check_room`]. Otherwise two full
-//!   outboxes would wait for each other for ever.
+//! Effects to one shard are numbered 1, 2, 3, ... within an incarnation of the sender.
+//!
+//! Invariants:
+//!
+//! - The inbox applies exactly the next number, ignores old ones and refuses gaps. A newer incarnation restarts at 1,
+//!   and effects of an older one are dropped. (A sender that fell back to an earlier state numbers its effects again,
+//!   and they would otherwise be taken for old ones.)
+//! - An effect leaves the outbox only through a replicated acknowledgement for its own incarnation.
+//! - Only client commands are refused for lack of room, never effects; see [`ShardState::check_room`]. Otherwise two
+//!   full outboxes would deadlock.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -25,17 +29,17 @@ pub struct OutboxRow {
     pub effects: VecDeque<Arc<Effect>>,
 }
 
-/// What was applied of one shard's outbox.
+/// This shard's progress through another shard's outbox.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct InboxRow {
-    /// The life of the sender that `last` belongs to.
+    /// The sender's incarnation to which `last` belongs.
     pub incarnation: u64,
     /// Applied up to here.
     pub last: u64,
 }
 
 impl InboxRow {
-    /// The row once effects that begin with number `first` have come; `None` if they are of a life that is over.
+    /// The row after receiving `count` effects numbered from `first`. `None` if they belong to an outdated incarnation.
     pub(crate) fn after(self, incarnation: u64, first: u64, count: u64) -> Result<Option<InboxRow>, Refusal> {
         if incarnation < self.incarnation {
             return Ok(None);
@@ -47,7 +51,7 @@ impl InboxRow {
         Ok(Some(InboxRow { incarnation, last: last.max(first - 1 + count) }))
     }
 
-    /// What was applied of a life that is not older than the one known.
+    /// The last effect applied from `incarnation`, which must not be older than the known one.
     fn last_of(self, incarnation: u64) -> u64 {
         if incarnation > self.incarnation { 0 } else { self.last }
     }
@@ -60,17 +64,18 @@ impl Default for OutboxRow {
 }
 
 impl OutboxRow {
-    /// At this many a shard that does not answer costs some 10 MB here, and its clients have long seen time-outs.
+    /// Limit on pending effects per target. At this size an unresponsive shard costs about 10 MB here, and its clients
+    /// have long been seeing timeouts.
     pub const EFFECTS_MAX: usize = 100_000;
 
-    /// Effects in one sealed row: some 20 KiB of new accounts, and below 16 MiB whatever an entry can hold.
+    /// Effects per sealed page: about 20 KiB for new accounts, and below 16 MiB whatever an entry can hold.
     pub const PAGE_LEN: u64 = 64;
 
     fn next(&self) -> u64 {
         self.first + self.effects.len() as u64
     }
 
-    /// What is sealed of it beside its pages.
+    /// The part that is sealed separately from the pages.
     pub fn head(&self) -> OutboxHead {
         OutboxHead { first: self.first, count: self.effects.len() as u64 }
     }
@@ -83,12 +88,12 @@ impl OutboxRow {
     }
 }
 
-/// Which effects wait for a shard.
+/// The range of effect numbers pending for a shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct OutboxHead {
     /// The number of the first one waiting, or of the next one if none is.
     pub first: u64,
-    /// How many wait.
+    /// The number of pending effects.
     pub count: u64,
 }
 
@@ -119,8 +124,8 @@ impl ShardState {
         if full { Err(Refusal::LimitReached) } else { Ok(()) }
     }
 
-    /// Puts an effect into the outbox of the shard that owns a conversation's bucket; this shard is a target like others.
-    /// A bucket that nobody owns has nobody to tell.
+    /// Queues an effect for the shard that owns the conversation's bucket, which may be this one. The effect is dropped
+    /// if no shard owns the bucket.
     pub(super) fn emit(&mut self, to: ConversationId, effect: Effect, out: &mut Applied) {
         let Ok(shard) = self.target(to) else { return };
         if self.outboxes.get(&shard).is_none() {
@@ -157,7 +162,7 @@ impl ShardState {
         self.outboxes.get(&to).is_none_or(|row| row.first > upto)
     }
 
-    /// The number of the last effect that was ever put into the outbox of a shard in this life of it; 0 if none was.
+    /// The number of the last effect queued for shard `to` in this incarnation, or 0 if there was none.
     pub fn last_effect_for(&self, to: ShardId) -> u64 {
         self.outboxes.get(&to).map_or(0, |row| row.next() - 1)
     }
@@ -174,8 +179,9 @@ impl ShardState {
         Outcome::Done
     }
 
-    /// All shards go on from one causal cut, so numbers go on too: what waits here is what its target has not applied, or
-    /// ignores. Only what the life before this one sends from elsewhere is dropped.
+    /// Starts a new history. All shards continue from one consistent snapshot, so effect numbers continue too: a
+    /// pending effect is either unapplied at its target or ignored there. Only effects that the previous incarnation
+    /// sends from elsewhere are dropped.
     pub(super) fn begin_history(&mut self, history: HistoryId, incarnation: u64) -> Result<Outcome, Refusal> {
         if self.own.history == Some(history) {
             return Ok(Outcome::Done);

@@ -1,7 +1,7 @@
-//! Whose messages are being erased in this shard.
+//! The erasures in progress in a shard.
 //!
-//! What always holds: users ascend; one is listed until nothing on any replica decodes to a message of theirs, and until then every
-//! reader leaves its body out.
+//! Invariants: the list is in ascending user order. A user stays listed until no replica holds a readable copy of their
+//! messages, and until then every reader omits the bodies.
 
 use std::sync::Arc;
 
@@ -9,21 +9,22 @@ use logstore::id::{LogIndex, TimeMs, UserId};
 
 use crate::Refusal;
 
-/// The messages of one user, up to an entry.
+/// The erasure of one user's messages, up to an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Erasure {
-    /// Who sent them.
+    /// The messages' sender.
     pub user: UserId,
-    /// The entry that asked for it: later messages stay.
+    /// The entry that requested the erasure. Later messages are kept.
     pub upto: LogIndex,
     /// The log time of that entry.
     pub asked: TimeMs,
 }
 
-/// A note that a user's messages were erased. It stays when the erasure is done: what is restored or imported is erased again.
+/// A note that a user's messages were erased. It outlives the erasure, so that restored or imported data is erased
+/// again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ErasedRow {
-    /// The entry that asked for it.
+    /// The entry that requested the erasure.
     pub upto: LogIndex,
     /// The log time of that entry.
     pub asked: TimeMs,
@@ -34,16 +35,17 @@ pub struct ErasedRow {
 pub struct Erasures(Arc<Vec<Erasure>>);
 
 impl Erasures {
-    /// Most at once: 24 KiB of the shard's row. Each takes as long as it takes to write its segments anew.
+    /// Maximum concurrent erasures, which take 24 KiB of the shard's row. Each lasts as long as it takes to rewrite its
+    /// segments.
     pub const MAX: usize = 1024;
 
-    /// The erasures of this list, if it could be one.
+    /// Wraps a list. `None` if it is unsorted or too long.
     pub fn of(list: Vec<Erasure>) -> Option<Erasures> {
         let ascends = list.windows(2).all(|pair| pair[0].user < pair[1].user);
         (ascends && list.len() <= Erasures::MAX).then(|| Erasures(Arc::new(list)))
     }
 
-    /// Those that are not done, ascending by user.
+    /// The unfinished erasures, in ascending user order.
     pub fn list(&self) -> &[Erasure] {
         &self.0
     }

@@ -1,6 +1,6 @@
-//! What processes of the cluster say of themselves, and what is set for all of them: texts by name.
+//! Cluster metadata: named strings with which processes describe themselves, and cluster-wide settings.
 //!
-//! What always holds: they are few and short, so that all of them are one small row that is always in memory.
+//! Invariant: the items are few and short, so they fit in one small row that is always in memory.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use crate::Refusal;
 
-/// All of them.
+/// The cluster metadata, as a map from names to values.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct Facts {
-    /// None: nothing was ever said here, and nothing is sealed.
+    /// `None` if nothing was ever set on this shard, in which case no row is sealed.
     by_name: Option<Arc<BTreeMap<String, String>>>,
 }
 
-/// The names alone: what is said under some is secret.
+/// Shows only the names, because some values are secret.
 impl fmt::Debug for Facts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.iter().map(|(name, _)| name)).finish()
@@ -23,34 +23,34 @@ impl fmt::Debug for Facts {
 }
 
 impl Facts {
-    /// Most of them: nodes, gateways and settings of a large cluster.
+    /// Maximum number of items: enough for the nodes, gateways and settings of a large cluster.
     pub const MAX: usize = 1024;
-    /// Bytes of a name and of what is said under it: 1 MiB in all at the very most, some KiB as a rule.
+    /// Maximum bytes of a name and its value together. The total is at most 1 MiB, and usually a few KiB.
     pub const BYTES_MAX: usize = 1024;
 
-    /// The facts of this list, if they could be any.
+    /// Builds the metadata from a list. `None` if it is unsorted or exceeds a limit.
     pub fn of(list: Vec<(String, String)>) -> Option<Facts> {
         let ascends = list.windows(2).all(|pair| pair[0].0 < pair[1].0);
         let fits = list.len() <= Facts::MAX && list.iter().all(|(name, value)| fits(name, value));
         (ascends && fits).then(|| Facts { by_name: Some(Arc::new(list.into_iter().collect())) })
     }
 
-    /// What is said under a name.
+    /// The value stored under a name.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.by_name.as_ref()?.get(name).map(String::as_str)
     }
 
-    /// Names and what is said under them, ascending.
+    /// All names and values, in ascending name order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.by_name.iter().flat_map(|facts| facts.iter()).map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// Whether anything was ever said here.
+    /// Whether anything was ever set on this shard.
     pub(crate) fn is_told(&self) -> bool {
         self.by_name.is_some()
     }
 
-    /// Says something under a name, or takes it back.
+    /// Sets or deletes an item.
     pub(super) fn tell(&mut self, name: String, value: Option<String>) -> Result<(), Refusal> {
         let is_new = self.get(&name).is_none();
         let is_refused = match &value {

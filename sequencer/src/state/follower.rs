@@ -1,7 +1,7 @@
-//! How far those have got that follow this shard's log from outside.
+//! The replicated positions of a shard's log followers (push notifications and webhooks).
 //!
-//! What always holds: a follower moves forward only, unless it is sent back; what it says of a time before that is not listened to; there
-//! are few, so that all of them are one small row that is always in memory.
+//! Invariants: a follower only moves forward unless it is explicitly rewound, and its reports from before a rewind are
+//! ignored. There are few followers, so they fit in one small row that is always in memory.
 
 use std::collections::BTreeMap;
 
@@ -11,26 +11,26 @@ use super::ShardState;
 use crate::command::{Follow, Woken};
 use crate::{Outcome, Refusal};
 
-/// One that follows.
+/// A log follower's position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Follower {
-    /// It has done with everything up to this entry.
+    /// It has processed everything up to this entry.
     pub upto: LogIndex,
-    /// The entry by which it began here, or was sent back.
+    /// The entry that started or last rewound it.
     pub begun: LogIndex,
 }
 
-/// All of them, by name.
+/// All log followers, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Followers(pub BTreeMap<String, Follower>);
 
 impl Followers {
-    /// Pushes to phones, and every hook there may be.
+    /// Maximum followers: enough for push notifications and every possible webhook.
     pub const MAX: usize = 64;
     /// Longest name.
     pub const NAME_BYTES_MAX: usize = 128;
 
-    /// Whether there could be such.
+    /// Whether the number of followers and their names are within the limits.
     pub(crate) fn is_sound(&self) -> bool {
         let fits = |name: &String| !name.is_empty() && name.len() <= Followers::NAME_BYTES_MAX;
         self.0.len() <= Followers::MAX && self.0.keys().all(fits)
@@ -38,7 +38,7 @@ impl Followers {
 }
 
 impl ShardState {
-    /// How far a follower is.
+    /// A follower's position.
     pub fn follower(&self, name: &str) -> Option<Follower> {
         self.followers.as_ref()?.0.get(name).copied()
     }
@@ -49,7 +49,7 @@ impl ShardState {
     }
 
     pub(super) fn follow(&mut self, change: Follow, index: LogIndex) -> Result<Outcome, Refusal> {
-        // Made by the first who follows, and kept: a row that is sealed is not taken back.
+        // Created on first use and then kept, because a sealed row is never removed.
         let followers = self.followers.get_or_insert_default();
         match change {
             Follow::From { name, after: None } => drop(followers.0.remove(&name)),
@@ -71,7 +71,7 @@ impl ShardState {
         Ok(Outcome::Done)
     }
 
-    /// Nobody sees a difference: the row is not told anew.
+    /// Records a push notification. Clients see no difference, so the row is not marked as changed.
     fn note_woken(&mut self, woken: &Woken) {
         let key = (woken.conversation, woken.user);
         let is_news = self.members.get(&key).is_some_and(|member| member.woken < woken.seq);

@@ -1,9 +1,14 @@
-//! Friendships: asked for, accepted, rejected, withdrawn, ended.
+//! Friendships: requesting, accepting, rejecting, withdrawing and ending them.
 //!
-//! What always holds: the home of the lower id decides, and tells the other what has come of it, in order; so both see the same
-//! friendship as soon as what is under way has arrived. If the other has no place for it he says so, and it is taken back in the same
-//! way. Two who have asked each other are friends. A step that asks for what is so already changes nothing. Only the end of an account
-//! ends what it was in from wherever it is at home: nothing can follow it.
+//! Invariants:
+//!
+//! - The home shard of the lower user id decides, and sends each result to the other in order. Both agree once the
+//!   effects in flight have arrived.
+//! - If the other user's contact list is full, their shard reports that, and the change is undone in the same way.
+//! - Two users who send each other a request become friends.
+//! - A step that asks for the current state changes nothing.
+//! - Only deleting an account ends friendships from that account's own home shard, which is safe because nothing can
+//!   follow it.
 
 use logstore::id::{ConversationId, UserId};
 
@@ -44,15 +49,15 @@ impl ShardState {
         Ok(Outcome::Done)
     }
 
-    /// Notes what was decided here, and tells the other home.
+    /// Records a decision made here, and sends it to the other home shard.
     fn decided(&mut self, here: Befriended, out: &mut Applied) {
         let there = Befriended { user: here.peer, peer: here.user, ..here.clone() };
         self.emit(ConversationId::system(there.user), Effect::Befriended(Box::new(there)), out);
         self.befriended(here, out);
     }
 
-    /// The other home has no place for what was decided here: that is as if its user did not want it, unless something else has come of it
-    /// since.
+    /// Undoes a decision for which the other user had no room, as if they had declined it. Does nothing if the
+    /// friendship has changed since.
     pub(super) fn befriended_in_vain(&mut self, decided: &Befriended, out: &mut Applied) {
         let Befriended { user, peer, by, news, .. } = *decided;
         let Ok(row) = self.account(user) else { return };
@@ -63,8 +68,8 @@ impl ShardState {
         }
     }
 
-    /// An account goes: whoever is its friend, or is to be one, is told as if its user had ended that himself. All of them are, or nothing is
-    /// done.
+    /// On account deletion, notifies all friends and pending contacts as if the user had ended each relationship.
+    /// Either all are notified, or nothing is done.
     pub(super) fn part_from_all(&mut self, user: UserId, out: &mut Applied) -> Result<(), Refusal> {
         let (now, person) = (self.own.time, self.account(user)?.person());
         let parted = person.contacts.iter().filter_map(|(&peer, contact)| {
@@ -81,8 +86,8 @@ impl ShardState {
         Ok(())
     }
 
-    /// Notes at one home what has become of a friendship. Who is blocked is noted too, but nobody is told of what he asks for: were he
-    /// refused, he would know.
+    /// Records a friendship change on one home shard. A blocked user's change is recorded too, but without a
+    /// notification, because refusing it would reveal the block.
     pub(super) fn befriended(&mut self, change: Befriended, out: &mut Applied) {
         let Befriended { user, peer, by, news, greeting } = change;
         let Ok(row) = self.account(user) else { return };
@@ -111,13 +116,13 @@ impl ShardState {
 }
 
 impl FriendStep {
-    /// What a step makes of a friendship, as who takes it sees that; `None`: nothing, it is so already.
+    /// The result of this step on a friendship, as seen by the acting user. `None` if it changes nothing.
     fn after(&self, seen: Friendship) -> Result<Option<News>, Refusal> {
         use Friendship::{Asked, Friends, Invited, Nothing};
         Ok(Some(match (self, seen) {
             (FriendStep::Ask(_), Nothing) => News::Asked,
             (FriendStep::Ask(_) | FriendStep::Accept, Invited) => News::Accepted,
-            // Of nothing something may be left at the other home, whose list was full here.
+            // Even with nothing here, because this list was full, the other home shard may have state to clear.
             (FriendStep::Reject, Invited | Nothing) => News::Rejected,
             (FriendStep::Withdraw, Asked | Nothing) => News::Withdrawn,
             (FriendStep::End, Friends | Nothing) => News::Ended,
@@ -129,7 +134,8 @@ impl FriendStep {
 }
 
 impl Friendship {
-    /// What the other is told when the user wants it no more; `None`: there is none.
+    /// The notification that the other user gets when this one ends the relationship. `None` if there is no
+    /// relationship.
     fn ended_by_user(self) -> Option<News> {
         match self {
             Friendship::Nothing => None,
@@ -141,7 +147,7 @@ impl Friendship {
 }
 
 impl News {
-    /// What a friendship is after it; `by_user`: to who has done it.
+    /// The friendship state after this event. `by_user` selects the view of the user who acted.
     fn friendship(self, by_user: bool) -> Friendship {
         match self {
             News::Asked if by_user => Friendship::Asked,

@@ -1,7 +1,7 @@
-//! A generation as its `Seal` froze it: the rows that changed in it, of which its segment's state delta is made.
+//! A frozen generation: the rows that changed before its `Seal`, from which its segment's state delta is built.
 //!
-//! What always holds: a value is what it was at the Seal, whatever was applied since; making the delta takes no lock,
-//! for the frozen layers are shared with the state and never written again.
+//! Invariants: each value is as of the `Seal`, whatever has been applied since. Building the delta takes no lock,
+//! because frozen layers are shared with the state and never written again.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,14 +18,14 @@ use super::{
 use crate::codec::{StateRow, put_lifetimes_note, put_outbox_page, put_place, put_recalled, put_trimmed};
 use crate::store::{Row, Sharded};
 
-/// Frozen generations that are kept whole though nobody asked for them.
+/// The number of frozen generations kept intact when `keep_frozen` was not called.
 const KEPT_UNASKED: u64 = 1;
 
-/// What a Seal leaves that is in no table's layer.
+/// The state at a `Seal` that is not in any table's layer.
 #[derive(Debug)]
 pub(super) struct AtSeal {
     row: ShardRow,
-    /// The outboxes that changed, as they were sealed before.
+    /// The previously sealed heads of the outboxes that changed.
     outboxes_before: Vec<(ShardId, OutboxHead)>,
     figures: Figures,
     facts: Facts,
@@ -68,8 +68,9 @@ impl FrozenGeneration {
         self.at.row.own.time
     }
 
-    /// The state delta: every row that changed, ascending by key bytes, with its value's bytes; `None`: the row is gone.
-    /// Keys and values are drawn in `docs/format.md`. Sorts one table at a time: 32 bytes a row of the largest.
+    /// The state delta: every changed row as encoded key and value, in ascending key order. A value of `None` means
+    /// that the row was deleted. See `docs/format.md` for the encodings. Sorts one table at a time, using 32 bytes per
+    /// row of the largest.
     pub fn delta(&self) -> impl Iterator<Item = (Bytes, Option<Bytes>)> + '_ {
         let conversations = lazily(|| sorted(&self.conversations, Key::Conversation));
         let members = lazily(|| sorted(&self.members, |(conversation, user)| Key::Member(conversation, user)));
@@ -111,7 +112,7 @@ impl FrozenGeneration {
         places.into_iter().map(|(user, conversation)| (Key::Place(user, conversation).encode(), Some(put_place())))
     }
 
-    /// What was trimmed, recalled and erased in this generation, for merges to find.
+    /// Removal notes for compaction: everything trimmed, recalled or erased in this generation.
     fn notes(&self) -> impl Iterator<Item = (Bytes, Option<Bytes>)> + use<> {
         let after = self.at.row.window.last().map_or(LogIndex(0), |ended| ended.after);
         let mut notes = Vec::new();
@@ -134,12 +135,14 @@ impl FrozenGeneration {
             (Key::Erased(erasure.user), row.encode())
         }));
         notes.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
-        // State does not know what a recall names: it may be an edit, which goes with its message, too.
+        // The state does not know what kind of record a recall names. It may be an edit, which is also noted when its
+        // message is recalled.
         notes.dedup();
         notes.into_iter().map(|(key, value)| (key.encode(), Some(value)))
     }
 
-    /// How long messages last in conversations that changed, for merges to find: whoever says something anew is noted anew.
+    /// Lifetime notes for compaction, one for each changed conversation with expiring messages. New activity produces a
+    /// new note.
     fn lifetimes(&self) -> impl Iterator<Item = (Bytes, Option<Bytes>)> + use<> {
         let rows = self.conversations.iter().filter(|(_, row)| !row.lifetimes().is_empty());
         let note = |(id, row): &(ConversationId, ConversationRow)| {
@@ -150,7 +153,7 @@ impl FrozenGeneration {
         notes.into_iter()
     }
 
-    /// The pages of the outboxes that changed; those that are sealed and hold nothing any more are gone.
+    /// The pages of the changed outboxes. Previously sealed pages that are now empty are deleted.
     fn outbox_pages(&self) -> impl Iterator<Item = (Bytes, Option<Bytes>)> + '_ {
         let mut outboxes: Vec<_> = self.outboxes.iter().map(|(to, row)| (*to, row)).collect();
         outboxes.sort_unstable_by_key(|(to, _)| *to);
@@ -176,14 +179,14 @@ impl FrozenGeneration {
 }
 
 impl ShardState {
-    /// From now on generations that a Seal freezes are kept whole, until [`ShardState::release_published`]: whoever makes
-    /// segments of them says so before the first entry is applied. Each costs its rows, and a look more where apply
-    /// finds no newer row.
+    /// Keeps each generation that a `Seal` freezes from now on intact until [`ShardState::release_published`]. Code
+    /// that builds segments must call this before the first entry is applied. Each kept generation costs its rows, and
+    /// one more lookup whenever apply finds no newer row.
     pub fn keep_frozen(&mut self) {
         self.kept_from = self.generation();
     }
 
-    /// A frozen generation, if it is still whole.
+    /// A frozen generation, if it has not been folded yet.
     pub fn frozen(&self, generation: u64) -> Option<FrozenGeneration> {
         let age = usize::try_from(self.generation().checked_sub(generation.checked_add(1)?)?).ok()?;
         let at = self.at_seals.iter().rev().nth(age)?.clone();
@@ -217,7 +220,7 @@ impl ShardState {
         }
     }
 
-    /// The generation has just ended: notes what is in no layer. Called before the layers are frozen.
+    /// Captures the state that is in no layer, when a generation ends. Called before the layers are frozen.
     pub(super) fn note_seal(&mut self) {
         let heads = self.outboxes.written().filter_map(|(to, _, before)| Some((*to, before?.head())));
         let (row, figures, facts) = (self.shard_row(), self.figures, self.facts.clone());
@@ -254,7 +257,7 @@ fn sorted_by<K: Ord + Clone, V>(
     rows.into_iter().map(move |(id, row)| (key(id).encode(), Some(encode(row))))
 }
 
-/// Begins with the first item that is asked for.
+/// An iterator that calls `begin` only when its first item is requested.
 fn lazily<I: Iterator>(begin: impl FnOnce() -> I) -> impl Iterator<Item = I::Item> {
     std::iter::once_with(begin).flatten()
 }

@@ -1,9 +1,11 @@
-//! Groups: created, changed, left.
+//! Group creation and membership changes.
 //!
-//! What always holds: one change makes one membership record, which names the users that really changed, or none if
-//! nobody did; intervals begin at the record that opens them and end just after the one that closes them, so the
-//! leave record is the last thing a leaver receives; a group with members has an owner among them, and the record by
-//! which one leaves names the next.
+//! Invariants:
+//!
+//! - A change appends one membership record that lists the users who actually changed, or no record if none did.
+//! - A membership interval starts at the record that opens it and ends just after the one that closes it, so the leave
+//!   record is the last thing that a departing member receives.
+//! - A group with members has an owner among them. The record in which the owner leaves names the next one.
 
 use std::collections::BTreeSet;
 
@@ -40,7 +42,7 @@ impl ShardState {
             if (row.creator, row.request) != (creator, request) {
                 return Err(Refusal::NotAllowed);
             }
-            // It asks for the same members, so they are those of the record: no row has to be looked at.
+            // A retry asks for the same members, so they are those of the record and no row has to be read.
             let repeated = Outcome::Group { seq: SeqId(1), added, removed: vec![] };
             return if row.asked == asked { Ok(repeated) } else { Err(Refusal::IdempotencyConflict) };
         }
@@ -77,10 +79,10 @@ impl ShardState {
         self.check_not_trimmed(conversation, key.id)?;
         let row = conversation.group.as_ref().ok_or(Refusal::NoSuchConversation)?;
         let (owner, member_count, settings) = (row.owner, row.member_count as usize, conversation.settings.as_deref());
-        // Who came into an empty one would be in a group without an owner.
+        // An empty group cannot be joined, because it would have no owner.
         self.authorise_change(change, settings.filter(|_| member_count > 0))?;
         let (added, removed) = self.really_changed(change)?;
-        // One that had more before its limit was lowered still lets them go.
+        // Removals are allowed even in a group that exceeds a lowered limit.
         if !added.is_empty() && member_count + added.len() - removed.len() > members_max(change, settings) {
             return Err(Refusal::LimitReached);
         }
@@ -106,7 +108,8 @@ impl ShardState {
         Ok(outcome)
     }
 
-    /// Owner and admins add and remove, admins only those who are neither; anybody may leave, and join where the group lets him in.
+    /// Checks permissions. The owner and admins add and remove members, but admins can remove only ordinary members.
+    /// Anyone may leave, and may join if the group admits them.
     fn authorise_change(&self, change: &GroupChange, settings: Option<&GroupSettings>) -> Result<(), Refusal> {
         let role = |user: UserId| Some(self.member(change.group, user).filter(|row| row.is_active())?.role);
         if !change.add.is_empty() && settings.is_some_and(|settings| settings.is_dissolved) {
@@ -121,7 +124,7 @@ impl ShardState {
             let why_not = if change.link.is_some() { Refusal::NoSuchLink } else { Refusal::NotMember };
             return if joins && settings.is_some_and(lets_in) { Ok(()) } else { Err(why_not) };
         };
-        // Another device of his was faster.
+        // Another of the user's devices has already joined.
         if joins && change.link.is_some() {
             return Ok(());
         }
@@ -136,7 +139,7 @@ impl ShardState {
         if leaves || (may_change && !contradicts) { Ok(()) } else { Err(Refusal::NotAllowed) }
     }
 
-    /// Who becomes a member and who ceases to be one, ascending.
+    /// The users who actually join and leave, in ascending order.
     fn really_changed(&self, change: &GroupChange) -> Result<(Vec<UserId>, Vec<UserId>), Refusal> {
         let row = |user: UserId| self.member(change.group, user);
         let is_active = |user: UserId| row(user).is_some_and(MemberRow::is_active);
@@ -150,7 +153,7 @@ impl ShardState {
         if added.iter().any(is_full) { Err(Refusal::LimitReached) } else { Ok((added, removed)) }
     }
 
-    /// Appends the membership record and changes the rows it speaks of.
+    /// Appends the membership record and updates the affected rows.
     fn change_members(
         &mut self,
         key: &MessageKey,
@@ -198,16 +201,17 @@ impl ShardState {
         }
     }
 
-    /// Notes that a user was given his row in a conversation.
+    /// Adds a new member row to the membership index.
     pub(super) fn place(&mut self, conversation: ConversationId, user: UserId) {
         self.index.enter(conversation, user);
         self.placed.push(user);
     }
 
-    /// Lets who joins by record `seq` see everything before it, too. Of what was, his row no longer says when he came and went.
+    /// Lets a user who joins at record `seq` see everything before it too. Their earlier membership intervals are
+    /// replaced.
     fn show_history(&mut self, group: ConversationId, user: UserId, seq: SeqId) {
         if let Some(row) = self.members.get_mut(&(group, user)) {
-            // What he has cleared himself stays so.
+            // History that the user cleared stays hidden.
             if row.intervals.first().is_none_or(|first| row.visible_from <= first.join) {
                 row.visible_from = SeqId(1);
             }
@@ -227,8 +231,8 @@ impl ShardState {
         row.changed_at = out.index;
     }
 
-    /// The heir that the proposer has found; nobody is left to own an empty group. One who went meanwhile has to be
-    /// sought again.
+    /// Validates the successor that the proposer found. `None` if the group becomes empty. If the successor has left
+    /// meanwhile, the change must be retried.
     fn heir(
         &self,
         change: &GroupChange,
@@ -264,7 +268,7 @@ impl ShardState {
     }
 }
 
-/// Most members there may be after a change: as few as the group, and whoever proposes it, allows.
+/// The member limit for a change: the lower of the group's and the proposer's.
 fn members_max(change: &GroupChange, settings: Option<&GroupSettings>) -> usize {
     let by_group = settings.map_or(MEMBERS_MAX, GroupSettings::members_max);
     match change.members_max {
@@ -273,7 +277,7 @@ fn members_max(change: &GroupChange, settings: Option<&GroupSettings>) -> usize 
     }
 }
 
-/// The answer to a change whose id was accepted before, for a request of this hash; `row` gives a member's row.
+/// The result for a change whose id was accepted before with the request hash `asked`. `row` returns a member's row.
 pub(super) fn repeated_change<'a>(
     change: &GroupChange,
     seq: SeqId,
@@ -283,7 +287,7 @@ pub(super) fn repeated_change<'a>(
     if asked != hash_of_change(&change.add, &change.remove) {
         return Err(Refusal::IdempotencyConflict);
     }
-    // Of those it named, the ones whose intervals began or ended by its record.
+    // Of the users named in the request, those whose intervals began or ended at its record.
     let named = |users: &[UserId], by: &dyn Fn(&Interval) -> bool| -> Vec<UserId> {
         let users: BTreeSet<UserId> = users.iter().copied().collect();
         users.into_iter().filter(|user| row(*user).is_some_and(|row| row.intervals.iter().any(by))).collect()
@@ -293,12 +297,13 @@ pub(super) fn repeated_change<'a>(
     Ok(Outcome::Group { seq, added, removed })
 }
 
-/// Everybody a creation asks for, ascending.
+/// The initial members, including the creator, in ascending order.
 pub(super) fn first_members(creator: UserId, members: &[UserId]) -> Vec<UserId> {
     members.iter().copied().chain([creator]).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// What a retry is compared by: the request, for the record's body depends on who was a member then.
+/// The hash that a retry must match. It covers the request, because the record's body depends on who was a member at
+/// the time.
 pub(super) fn hash_of_change(add: &[UserId], remove: &[UserId]) -> BodyHash {
     BodyHash(hasher_of_users(add, remove).digest())
 }

@@ -1,7 +1,7 @@
-//! Changes of a group that are none of its members: what it says of itself, who may do what, who may join, its end.
+//! Applies group changes other than membership: profile, permissions, join policy and dissolution.
 //!
-//! What always holds: an edit that changes something makes one record that says what and by whom, and one that changes nothing makes
-//! none; nobody does what his role does not allow; a group has one owner.
+//! Invariants: an edit that changes something appends one record with the change and its actor, and one that changes
+//! nothing appends none. No member can exceed their role. A group has exactly one owner.
 
 use logstore::RecordKind;
 use logstore::id::{BodyHash, TimeMs, UserId};
@@ -13,17 +13,17 @@ use super::{ConversationRow, GroupSettings, JoinLink, MEMBERS_MAX, MemberRow, Me
 use crate::codec::{put_group_body, read_group_body};
 use crate::{Applied, GroupEdit, GroupEdited, GroupSet, Joining, Outcome, Refusal, Send};
 
-/// What an edit leaves, as far as it may differ from what was.
+/// The parts of a group's state that an edit can change.
 #[derive(Clone, PartialEq, Eq)]
 struct Edited {
     name: String,
     owner: UserId,
     settings: GroupSettings,
-    /// How long messages last.
+    /// The lifetime of new messages.
     lifetime_ms: u64,
-    /// Members who have another role then.
+    /// Members whose role changes.
     roles: Vec<(UserId, Role)>,
-    /// Who is called something else then.
+    /// A member whose nickname changes.
     nickname: Option<(UserId, String)>,
 }
 
@@ -60,7 +60,7 @@ impl ShardState {
         Ok(Outcome::Sent(stored))
     }
 
-    /// Of a dissolved group the members are still to be taken out.
+    /// Lists a dissolved group as unfinished, because its members still have to be removed.
     fn note_end(&mut self, edit: &GroupEdit, out: &Applied) -> Result<(), Refusal> {
         if edit.what == GroupEdited::Dissolved {
             self.own.unfinished.check_room(edit.group)?;
@@ -69,8 +69,9 @@ impl ShardState {
         Ok(())
     }
 
-    /// The owner does everything, admins what does not concern roles or the group's end; members invite where everybody may join. Whoever
-    /// is none may ask, and anybody may take back what concerns only himself.
+    /// Checks permissions. The owner can do everything, and admins everything but change roles, transfer or dissolve.
+    /// Members can invite if the group is open. Non-members can ask to join, and anyone can decline an invitation or
+    /// request that concerns only themselves.
     fn authorise_edit(&self, edit: &GroupEdit, settings: &GroupSettings) -> Result<(), Refusal> {
         use GroupEdited::{Asked, Declined, Dissolved, Invited, Nicknamed, Pinned, Roles, Transferred};
         let actor = self.member(edit.group, edit.actor).filter(|row| row.is_active());
@@ -78,7 +79,7 @@ impl ShardState {
             (Asked, _) => Ok(()),
             (Declined(users), _) if users[..] == [edit.actor] => Ok(()),
             (_, None) => Err(Refusal::NotMember),
-            // All members read what he calls himself.
+            // All members see a nickname, so setting one requires permission to write.
             (Nicknamed { user, .. }, Some(role)) if *user == edit.actor => {
                 settings.check_may_write(edit.actor, role, self.own.time)
             }
@@ -93,7 +94,7 @@ impl ShardState {
         }
     }
 
-    /// What is there once the edit is made.
+    /// Computes the state after the edit.
     fn edited(&self, edit: &GroupEdit, mut edited: Edited) -> Result<Edited, Refusal> {
         let (now, settings) = (self.own.time, &mut edited.settings);
         if settings.is_dissolved && edit.what != GroupEdited::Dissolved {
@@ -144,13 +145,13 @@ impl ShardState {
         Ok(edited)
     }
 
-    /// The role of a member; who is none has none.
+    /// A member's role. Refuses a user who is not a member.
     fn role_of(&self, edit: &GroupEdit, user: UserId) -> Result<Role, Refusal> {
         let row = self.member(edit.group, user).filter(|row| row.is_active());
         row.map(|row| row.role).ok_or(Refusal::NotMember)
     }
 
-    /// Whose role changes. The owner's does not: he transfers the group instead.
+    /// The members whose role actually changes. The owner's role can change only through a transfer.
     fn roles_changed(&self, edit: &GroupEdit, users: &[UserId], to: Role) -> Result<Vec<(UserId, Role)>, Refusal> {
         let mut changed = Vec::new();
         for &user in users {
@@ -163,7 +164,7 @@ impl ShardState {
         Ok(changed)
     }
 
-    /// Who is called something else. An admin renames members, and nobody the owner but he himself.
+    /// The nickname change, if any. An admin can rename ordinary members, and only the owner can rename the owner.
     fn nicknamed(&self, edit: &GroupEdit, user: UserId, name: &str) -> Result<Option<(UserId, String)>, Refusal> {
         let is_below = user == edit.actor || self.role_of(edit, edit.actor)? == Role::Owner;
         if !is_below && self.role_of(edit, user)? != Role::Member {
@@ -220,7 +221,7 @@ impl ShardState {
 }
 
 impl Edited {
-    /// What a group says now; `None`: it is none, or nobody's any more.
+    /// A group's current state. `None` if the row is not a group, or has no members left.
     fn before(row: &ConversationRow) -> Option<Edited> {
         let group = row.group.as_ref().filter(|group| group.member_count > 0)?;
         let settings = row.settings.as_deref().cloned().unwrap_or_default();
@@ -254,7 +255,7 @@ impl Edited {
 }
 
 impl GroupEdited {
-    /// The body of the record that says it, as drawn in `docs/format.md`.
+    /// Encodes the edit as a record body, as described in `docs/format.md`.
     pub fn encode(&self) -> bytes::Bytes {
         put_group_body(self)
     }
@@ -264,7 +265,7 @@ impl GroupEdited {
         read_group_body(bytes).ok()
     }
 
-    /// What a retry is compared by.
+    /// The hash that a retry must match.
     pub(super) fn hash(&self) -> BodyHash {
         Send::hash_of(RecordKind::GROUP_EDITED, &self.encode())
     }

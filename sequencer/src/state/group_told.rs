@@ -1,14 +1,14 @@
-//! Who hears, by a signal, of invitations to a group and of requests to join it: who is to answer, and who waits for an answer.
+//! Signals about group invitations and join requests, sent to those who must respond and those awaiting a response.
 //!
-//! What always holds: nobody is told what he has done himself; apply looks at no member whom the command does not name, so of the admins
-//! those hear of a request whom its proposer has found.
+//! Invariants: nobody is notified of their own action. Apply reads only the members that a command names, so a join
+//! request reaches only the admins that its proposer found.
 
 use logstore::id::{ConversationId, UserId};
 
 use super::{GroupSettings, News, Pending, Role, ShardState};
 use crate::{Applied, Effect, GroupEdit, Refusal};
 
-/// Something that a user is told of a group.
+/// A notification to a user about a group.
 pub(super) struct Told {
     news: News,
     user: UserId,
@@ -16,7 +16,7 @@ pub(super) struct Told {
 }
 
 impl ShardState {
-    /// Whether there is room for what all of them are told.
+    /// Checks that the outboxes have room for all these notifications.
     pub(super) fn check_room_to_tell(&self, told: &[Told]) -> Result<(), Refusal> {
         told.iter().try_for_each(|one| self.check_room(self.target(ConversationId::system(one.user))?))
     }
@@ -28,7 +28,7 @@ impl ShardState {
         }
     }
 
-    /// Who is told that somebody asks to join: the owner, and admins.
+    /// The recipients of a join request: the owner and the admins.
     pub(super) fn deciders(&self, edit: &GroupEdit, owner: UserId) -> Vec<UserId> {
         let is_admin = |user: &UserId| {
             self.member(edit.group, *user).is_some_and(|row| row.is_active() && row.role == Role::Admin)
@@ -37,8 +37,8 @@ impl ShardState {
     }
 }
 
-/// Of an edit: who may join now by an invitation and could not before; who decides about somebody who asks now; and if it is over, who has
-/// asked and is refused, or has invited somebody who does not want to.
+/// The notifications for an edit: to newly invited users, to the approvers of a new request, to users whose request was
+/// refused, and to inviters whose invitation was declined.
 pub(super) fn told_of_edit(
     before: &GroupSettings,
     after: &GroupSettings,
@@ -64,7 +64,7 @@ pub(super) fn told_of_edit(
     told
 }
 
-/// Of a change of members: who has invited somebody who is one now, and who had asked to be one.
+/// The notifications for a membership change: to the inviters of new members, and to new members who had asked to join.
 pub(super) fn told_of_change(settings: Option<&GroupSettings>, joined: &[UserId], actor: UserId) -> Vec<Told> {
     let Some(settings) = settings else { return Vec::new() };
     let told = |pending: &Pending| {

@@ -1,8 +1,10 @@
-//! Who gets a group when its owner leaves.
+//! Chooses a group's next owner when the current one leaves.
 //!
-//! That takes a look at all of its members, which apply must not make: the proposer looks, a bounded number of rows at
-//! a time, and puts the heir into the command. What always holds: apply makes an owner of nobody who is not a member
-//! after the change, so an heir who went between the look and apply is sought again.
+//! This needs a scan of all members, which apply must not do. The proposer scans instead, a bounded number of rows at a
+//! time, and puts the successor (the "heir") in the command.
+//!
+//! Invariant: apply makes a user the owner only if they are a member after the change. If the successor leaves between
+//! the scan and apply, the search is repeated.
 
 use std::collections::BTreeSet;
 
@@ -16,16 +18,16 @@ use crate::GroupChange;
 pub struct HeirSearch<'a> {
     change: &'a GroupChange,
     removed: BTreeSet<UserId>,
-    /// Looked at up to here.
+    /// The last user scanned.
     after: UserId,
     best: Option<Rank>,
 }
 
-/// Lower is better: whether no admin, since when a member, who.
+/// A candidate's rank, where lower is better: (not an admin, join seq_id, user id).
 type Rank = (bool, SeqId, UserId);
 
 impl<'a> HeirSearch<'a> {
-    /// The search that a change makes necessary, if it does: its actor owns the group and leaves it.
+    /// Starts a search if the change needs one, that is, if its actor owns the group and is leaving.
     pub fn begin(state: &Look<'_>, change: &'a GroupChange) -> Option<HeirSearch<'a>> {
         let owner = state.conversation(change.group)?.group.as_ref()?.owner;
         let leaves = change.actor == owner && change.remove.contains(&owner);
@@ -33,8 +35,8 @@ impl<'a> HeirSearch<'a> {
         leaves.then(|| HeirSearch { change, removed: removed(), after: UserId(0), best: None })
     }
 
-    /// Looks at `rows_max` more members; whether there may be more. Of a look that is not complete nothing is taken over, and the same
-    /// members are looked at again.
+    /// Scans up to `rows_max` more members, and returns whether there may be more. If the view lacked rows, nothing is
+    /// kept and the next call scans the same members.
     pub fn step(&mut self, state: &Look<'_>, rows_max: usize) -> bool {
         let next = state.members_after(self.change.group, self.after, rows_max);
         let best = next.users.iter().filter_map(|&user| self.rank(state, user)).chain(self.best).min();
@@ -46,7 +48,7 @@ impl<'a> HeirSearch<'a> {
         next.next_after.is_some()
     }
 
-    /// The heir among those looked at; if none of them stays, one of those who come. 0: nobody.
+    /// The best candidate scanned or, if none of them stays, one of the users being added. 0 if there is none.
     pub fn heir(&self) -> UserId {
         let coming = || self.change.add.iter().copied().min();
         self.best.map(|(.., user)| user).or_else(coming).unwrap_or_default()

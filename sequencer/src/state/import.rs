@@ -1,7 +1,7 @@
-//! Importing: accounts and conversations that come with the ids, places and times that they had elsewhere.
+//! Applies imports of accounts and conversations, preserving their original ids, seq_ids and times.
 //!
-//! What always holds: a step is repeated without harm; records follow each other as they did where they come from, and none has an id
-//! that is still to be given out; until its end nobody sees a conversation that is being imported, and nothing else changes it.
+//! Invariants: every step is idempotent. Records keep their original order, and none has an id that this cluster could
+//! still issue. Until its import ends, a conversation is hidden and nothing else changes it.
 
 use std::sync::Arc;
 
@@ -19,14 +19,14 @@ use super::{
 use crate::codec::IMPORTED_HEAD_LEN;
 use crate::{Applied, CommittedRecord, Import, ImportId, ImportedRecord, Outcome, Refusal, Stored};
 
-/// What is said of the end of an import.
+/// The head and member count that an import's last step declares.
 struct End {
     last: (SeqId, Ordinal, TimeMs),
     members: u32,
 }
 
 impl ConversationRow {
-    /// How far an import of it is; `None`: it is of none.
+    /// Its import's progress. `None` if it was not imported.
     pub fn import(&self) -> Option<Importing> {
         self.upkeep.as_ref()?.import
     }
@@ -36,12 +36,12 @@ impl ConversationRow {
         self.import().is_some_and(|import| !import.is_over)
     }
 
-    /// Whether nobody is to see it: it is being imported, or that was given up and nothing else is known of it.
+    /// Whether it is hidden: it is being imported, or its import was aborted and it has no other state.
     pub fn is_hidden(&self) -> bool {
         self.is_importing() || (self.direct.is_none() && self.group.is_none())
     }
 
-    /// While a 1:1 is imported: what its homes have said.
+    /// While a 1:1 is being imported, the permissions that its users' home shards have reported.
     pub(super) fn before_import_mut(&mut self) -> Option<&mut Option<DirectRow>> {
         let is_importing = self.is_importing();
         let upkeep = self.upkeep.as_mut().filter(|_| is_importing)?;
@@ -82,13 +82,13 @@ impl ShardState {
         Ok(Outcome::Done)
     }
 
-    /// Beyond what a client's clock may be ahead a retry would not be told from what is new, and later ids would be ahead of time for
-    /// as long.
+    /// Refuses a time further ahead than the allowed clock skew. Beyond that, retries could not be told from new
+    /// messages, and later ids would stay ahead of the clock for as long.
     fn check_time(&self, time: TimeMs) -> Result<(), Refusal> {
         if time.0 <= self.own.time.0.saturating_add(SKEW_MS) { Ok(()) } else { Err(Refusal::ClockSkew) }
     }
 
-    /// Refuses to change a conversation that nobody sees yet.
+    /// Refuses to change a hidden conversation.
     pub(super) fn check_shown(&self, conversation: ConversationId) -> Result<(), Refusal> {
         match self.conversations.get(&conversation) {
             Some(row) if row.is_importing() => Err(Refusal::Importing),
@@ -164,7 +164,7 @@ impl ShardState {
         Ok(())
     }
 
-    /// Whether a step of this import changes the conversation; not if the import is over.
+    /// Whether this import is still in progress, so that its steps change the conversation.
     pub(super) fn goes_on(&self, conversation: ConversationId, import: ImportId) -> Result<bool, Refusal> {
         let row = self.conversation(conversation).ok_or(Refusal::NoSuchConversation)?;
         let known = row.import().filter(|known| known.import == import).ok_or(Refusal::ImportMisfit)?;
@@ -197,7 +197,7 @@ impl ShardState {
         Ok(())
     }
 
-    /// How many are members of a group once these rows are there.
+    /// A group's member count after these rows are stored.
     fn members_with(&self, conversation: ConversationId, members: &[(UserId, MemberRow)]) -> Result<u32, Refusal> {
         let group = self.conversation(conversation).and_then(|row| row.group.as_ref());
         let before = group.map_or(0, |group| group.member_count) as usize;
@@ -226,7 +226,7 @@ impl ShardState {
             return Err(Refusal::ImportMisfit);
         }
         self.check_time(record.time)?;
-        // The request that made a group names it, and is no id of its records.
+        // The request id that created a group identifies the group, and is not a message id.
         if !(record.seq == SeqId(1) && record.kind == RecordKind::MEMBERSHIP) {
             self.check_time(TimeMs((record.client_msg_id.0 >> 80) as u64))?;
         }
@@ -282,7 +282,7 @@ impl ShardState {
         }
         let row = self.conversations.get_mut(&conversation).expect("it goes on");
         let members = row.group.as_ref().map_or(0, |group| group.member_count);
-        // An empty one has no record whose time it could have.
+        // An empty conversation has no record to take its time from.
         let last_time = if row.last_seq == SeqId(0) { end.last.2 } else { row.last_time };
         if (row.last_seq, row.last_ordinal, last_time) != end.last || members != end.members {
             return Err(Refusal::ImportMisfit);
@@ -295,7 +295,8 @@ impl ShardState {
         Ok(())
     }
 
-    /// What was brought is below the floor, so that merges take it out of files; places and ids of what was once accepted stay used.
+    /// Aborts an import. Its records end up below the trim point, so compaction removes them from files. Their seq_ids
+    /// and ids stay used.
     fn give_up_import(
         &mut self,
         conversation: ConversationId,
@@ -331,7 +332,8 @@ impl ShardState {
     }
 }
 
-/// The row that is left of one whose import is given up: all that came is trimmed, and of a 1:1 what its homes have said.
+/// The row left after an aborted import: all imported records are trimmed, and a 1:1 keeps what its home shards
+/// reported.
 fn given_up(row: &ConversationRow, importing: &Importing, now: TimeMs, index: LogIndex) -> ConversationRow {
     let ConversationRow { last_seq, last_ordinal, last_time, .. } = *row;
     let is_direct = row.direct.is_some();
@@ -353,7 +355,8 @@ fn given_up(row: &ConversationRow, importing: &Importing, now: TimeMs, index: Lo
     left
 }
 
-/// A 1:1 that is open, or a group. Of one that was trimmed the places that are gone would be nowhere.
+/// Accepts only an open 1:1 or a group. A trimmed conversation is refused, because its removed seq_ids would be stored
+/// nowhere.
 fn check_shape(conversation: ConversationId, row: &ConversationRow) -> Result<(), Refusal> {
     let fits = match conversation.name() {
         Some(ConversationName::Direct(..)) => row.group.is_none() && row.direct.is_some_and(|direct| direct.is_open()),
@@ -363,7 +366,7 @@ fn check_shape(conversation: ConversationId, row: &ConversationRow) -> Result<()
     if fits && row.floor().before <= SeqId(1) { Ok(()) } else { Err(Refusal::ImportMisfit) }
 }
 
-/// Ascending, so that nobody is there twice.
+/// Validates the members, which must be in strictly ascending order so that none appears twice.
 fn check_members(conversation: ConversationId, members: &[(UserId, MemberRow)]) -> Result<(), Refusal> {
     let ascends = members.windows(2).all(|pair| pair[0].0 < pair[1].0);
     members.iter().try_for_each(|(user, row)| check_member(conversation, *user, row))?;
@@ -382,7 +385,7 @@ fn check_member(conversation: ConversationId, user: UserId, row: &MemberRow) -> 
     }
 }
 
-/// The row of one that has no members and no records yet.
+/// A conversation's row at the start of its import, without members or records.
 fn begun(mut row: ConversationRow, importing: Importing) -> ConversationRow {
     (row.last_seq, row.last_ordinal, row.last_time) = (SeqId(0), Ordinal(0), TimeMs(0));
     row.last_index = importing.at;

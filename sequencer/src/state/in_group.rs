@@ -1,8 +1,8 @@
-//! What a group keeps of a member beside his role: what he is called there, when he wrote last, for its slow mode, and which announcement he has
-//! confirmed.
+//! A member's group-specific data other than their role: nickname, last send time for slow mode, and confirmed
+//! announcement.
 //!
-//! What always holds: of a member of whom there is nothing to keep nothing is kept, so that a row costs no more for it; going and coming
-//! back changes neither his name nor how long he has to wait; a message to a group without slow mode looks at none of this.
+//! Invariants: nothing is stored for a member who has none of these, so their row is no larger. Leaving and rejoining
+//! resets neither the nickname nor the slow mode wait. A send to a group without slow mode reads none of this.
 
 use std::sync::Arc;
 
@@ -11,14 +11,14 @@ use logstore::id::{ConversationId, SeqId, TimeMs, UserId};
 use super::{ConversationRow, GroupSettings, MemberRow, Role, ShardState};
 use crate::Refusal;
 
-/// What a group keeps of a member.
+/// A member's group-specific data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct InGroup {
-    /// When he wrote last while slow mode was on, by the log's time; 0: never.
+    /// The log time of their last message under slow mode, or 0 for never.
     pub wrote_at: TimeMs,
-    /// What he is called in this group; empty: as everywhere.
+    /// Their nickname in this group. Empty means their usual name.
     pub nickname: String,
-    /// The newest record of an announcement that he has confirmed; 0: none, or he has left since.
+    /// The record of the latest announcement that they confirmed. 0 if none, or if they have left since.
     pub confirmed: SeqId,
 }
 
@@ -28,11 +28,12 @@ impl InGroup {
 }
 
 impl GroupSettings {
-    /// Longest time between two messages of a member: a day. Who wants less lets only admins write.
+    /// Maximum slow mode interval: one day. For anything stricter, let only admins post.
     pub const SLOW_SECONDS_MAX: u32 = 86_400;
 }
 
-/// Whether slow mode counts this message; refuses it if its sender, who may write here, has written just now.
+/// Returns whether slow mode applies to this message, or refuses it if it comes too soon. The sender must be allowed to
+/// write.
 pub(super) fn check_pace<'a>(
     row: &ConversationRow,
     member: impl FnOnce() -> Option<&'a MemberRow>,
@@ -61,7 +62,7 @@ impl ShardState {
 }
 
 impl MemberRow {
-    /// What the member is called in this group; empty: as everywhere.
+    /// The member's nickname in this group. Empty means their usual name.
     pub fn nickname(&self) -> &str {
         self.in_group.as_ref().map_or("", |kept| kept.nickname.as_str())
     }
@@ -71,7 +72,7 @@ impl MemberRow {
         self.in_group.as_ref().map_or(SeqId(0), |kept| kept.confirmed)
     }
 
-    /// Changes what the group keeps of the member; nothing is kept of what says nothing.
+    /// Changes the member's group-specific data, and drops it if only defaults remain.
     pub(super) fn keep_in_group(&mut self, change: impl FnOnce(&mut InGroup)) {
         let mut kept = self.in_group.take().unwrap_or_default();
         change(Arc::make_mut(&mut kept));

@@ -1,14 +1,15 @@
-//! A user's rows on several shards come from memory together.
+//! CPU cache prefetching of one user's rows on several shards, in lockstep.
 //!
 //! ```text
-//!   shard 3    tags of his places ──▶ his places ──▶ tags of members, of conversations ──▶ the rows
-//!   shard 17   tags of his places ──▶ his places ──▶ tags of members, of conversations ──▶ the rows
-//!              one wait               one wait       one wait                              one wait
+//!   shard 3    index tags ──▶ conversation ids ──▶ tags of members, of conversations ──▶ the rows
+//!   shard 17   index tags ──▶ conversation ids ──▶ tags of members, of conversations ──▶ the rows
+//!              one wait       one wait             one wait                              one wait
 //! ```
 //!
-//! Eight lines that are asked for within some 300 instructions take little longer to come than one: so each step is a short loop of its own.
+//! Eight cache lines requested within about 300 instructions arrive almost as fast as one, so each step is its own
+//! short loop.
 //!
-//! What always holds: nothing here changes state or answers anything; whoever looks afterwards only waits less.
+//! Invariant: nothing here changes state or returns data. It only makes later reads faster.
 
 use std::ops::Deref;
 
@@ -16,21 +17,21 @@ use logstore::id::{ConversationId, UserId};
 
 use super::ShardState;
 
-/// Conversations whose rows are asked for at once; a processor drops what it is asked beyond some tens of lines.
+/// Maximum conversations prefetched at once. A processor drops requests beyond a few tens of cache lines.
 const CONVERSATIONS_MAX: usize = 6;
 
-/// A conversation whose rows are on their way.
+/// A conversation whose rows are being prefetched.
 #[derive(Clone, Copy, Default)]
 struct Asked {
-    /// Of which of the states.
+    /// The index of its shard in `states`.
     state: usize,
     id: ConversationId,
     member_hash: u64,
     conversation_hash: u64,
 }
 
-/// Asks memory for a user's first few conversations in these states, and his rows in them. `beside` is told each, with the position of its
-/// state, at the moment to ask for more.
+/// Prefetches the conversation and member rows of a user's first few conversations in these states. `beside` is called
+/// with each conversation and its state's index, at the right moment for the caller to prefetch more.
 pub fn ask_for_rows_of(
     user: UserId,
     states: &[impl Deref<Target = ShardState>],

@@ -1,9 +1,13 @@
-//! Who is where: group → users, user → conversations, of the member rows that are in memory for their own sake.
+//! The in-memory membership index: group → users and user → conversations. It indexes member rows by the generation
+//! that created them, not rows that are merely cached. A "place" is a user's membership in a conversation.
 //!
-//! What always holds: a layer has the rows made in one generation, each once; those of frozen generations become the place
-//! rows of their delta and are never changed again. As long as the state is whole (nothing of it is only in sealed rows) the
-//! base has all older rows; from then on those are found by scans below memory. What a scan has found of a user is kept
-//! until a layer goes that has more of him.
+//! Invariants:
+//!
+//! - A layer lists each row created in one generation exactly once. A frozen layer becomes the `Place` rows of its
+//!   delta and never changes again.
+//! - While the state is entirely in memory, the base layer lists all older rows. After that, they are found by scanning
+//!   sealed rows.
+//! - A user's scan result is cached until a layer with more of their rows is dropped.
 
 use std::collections::VecDeque;
 use std::hash::BuildHasher;
@@ -15,12 +19,12 @@ use smallvec::SmallVec;
 
 use crate::store::{Sharded, Table, Weigh, parts_to_fold};
 
-/// Most parts of each map of a layer.
+/// Maximum parts of each map in a layer.
 const PARTS: usize = 1024;
-/// Most parts of the places that are kept: few, so that those of somebody with thousands of conversations fit into one.
+/// Maximum parts of the cache. There are few, so that a user with thousands of conversations fits into one.
 const KEPT_PARTS: usize = 32;
 
-/// The conversations of a user. Most have one on a shard, if any: it is where it is looked for.
+/// A user's conversations. Most users have at most one on a shard, so one is stored inline.
 type Places = SmallVec<[ConversationId; 1]>;
 
 impl Weigh for Places {
@@ -40,7 +44,7 @@ pub(super) struct MemberIndex {
     fold_next: usize,
     /// Of generations that were folded down; `None` once they are only in sealed rows.
     base: Option<Layer>,
-    /// Of users who were looked for below memory: all places that are in no layer, and some that are.
+    /// Cached scan results by user: every membership that is in no layer, and possibly some that are.
     sealed: Table<UserId, Places>,
 }
 
@@ -78,7 +82,7 @@ impl Layer {
         }
     }
 
-    /// Lets go of one part; gives the users whose places were in it.
+    /// Drops one part, and returns the users who had memberships in it.
     fn drop_part(&mut self, part: usize) -> impl Iterator<Item = UserId> {
         drop(self.users.take_part(part));
         self.conversations.take_part(part).into_iter().map(|(user, _)| user)
@@ -107,50 +111,50 @@ impl MemberIndex {
         MemberIndex { base: None, ..MemberIndex::new() }
     }
 
-    /// Notes a row that was made before the current generation.
+    /// Adds a row from before the current generation to the base layer.
     pub(super) fn lay_below(&mut self, conversation: ConversationId, user: UserId) {
         let MemberIndex { hasher, base, .. } = self;
         base.get_or_insert_with(Layer::new).enter(hasher, conversation, user);
     }
 
-    /// Notes that a row was made.
+    /// Adds a newly created row.
     pub(super) fn enter(&mut self, conversation: ConversationId, user: UserId) {
         self.current.enter(&self.hasher, conversation, user);
     }
 
-    /// The users of a group whose rows it knows of, ascending.
+    /// The group's users in the index, in ascending order.
     pub(super) fn users_of(&self, group: ConversationId) -> Vec<UserId> {
         let mut users = self.users_above(group, UserId(0));
         users.sort_unstable();
         users
     }
 
-    /// Those of them above one, in no order.
+    /// The group's users in the index above `after`, unordered.
     pub(super) fn users_above(&self, group: ConversationId, after: UserId) -> Vec<UserId> {
         let found = self.layers().filter_map(|layer| layer.users.find(&self.hasher, &group));
         found.flatten().copied().filter(|user| *user > after).collect()
     }
 
-    /// The conversations of a user whose rows it knows of, in no order.
+    /// The user's conversations in the layers, unordered.
     #[inline]
     pub(super) fn conversations_of(&self, user: UserId) -> impl Iterator<Item = ConversationId> {
         self.layers().filter_map(move |layer| layer.conversations.find(&self.hasher, &user)).flatten().copied()
     }
 
-    /// Those and what is kept of sealed ones; some may come twice.
+    /// The user's conversations in the layers and in the cache. There may be duplicates.
     #[inline]
     pub(super) fn places_in_memory(&self, user: UserId) -> impl Iterator<Item = ConversationId> {
         let kept = self.base.is_none().then(|| self.sealed_of(user)).flatten();
         self.conversations_of(user).chain(kept.unwrap_or_default().iter().copied())
     }
 
-    /// Begins to load the tags that say where a user's places are.
+    /// Prefetches the hash table tags that locate a user's conversations.
     #[inline]
     pub(super) fn ask_for_tags(&self, user: UserId) {
         self.ask_all(user, Sharded::ask_for_tags, Table::ask_for_tags);
     }
 
-    /// Asks for his places.
+    /// Prefetches the user's conversation lists.
     #[inline]
     pub(super) fn ask_for_places(&self, user: UserId) {
         self.ask_all(user, |layer, hash| _ = layer.ask_for_row(hash), Table::ask_for_row);
@@ -175,23 +179,23 @@ impl MemberIndex {
         }
     }
 
-    /// The users of one class whose rows it knows of, once for each layer; `None`: there is no such class.
+    /// The indexed users of one hash class, listed once per layer. `None` if `class` is out of range.
     pub(super) fn users_in(&self, class: usize) -> Option<impl Iterator<Item = UserId>> {
         let hash = |user: &UserId| self.hasher.hash_one(user);
         (class < PARTS).then(|| self.layers().flat_map(move |layer| layer.conversations.keys_of(class, hash)).copied())
     }
 
-    /// His other conversations, if they are kept.
+    /// The user's sealed conversations, if they are cached.
     pub(super) fn sealed_of(&self, user: UserId) -> Option<&[ConversationId]> {
         self.sealed.get(&user).map(Places::as_slice)
     }
 
-    /// Keeps what sealed rows say of a user that reach up to the layers at least.
+    /// Caches a user's sealed conversations. The scan must cover everything older than the layers.
     pub(super) fn keep(&mut self, user: UserId, sealed: &[ConversationId]) {
         self.sealed.keep(user, sealed.into());
     }
 
-    /// What is kept takes about so many bytes at most.
+    /// Limits the cache to about this many bytes.
     pub(super) fn keep_at_most(&mut self, bytes: usize) {
         self.sealed.keep_at_most(bytes);
     }
@@ -207,14 +211,15 @@ impl MemberIndex {
         self.frozen.push_back(Arc::new(std::mem::replace(&mut self.current, Layer::new())));
     }
 
-    /// A frozen generation, 0 being the newest, as long as it is whole.
+    /// A frozen generation by age, 0 being the newest. `None` once folding it has begun.
     pub(super) fn frozen(&self, age: usize) -> Option<Arc<Layer>> {
         let place = self.frozen.len().checked_sub(age + 1)?;
         let is_whole = place > 0 || self.fold_next == 0;
         is_whole.then(|| self.frozen[place].clone())
     }
 
-    /// Folds some of the oldest frozen generation down, once there are more than `kept`, or lets go of it.
+    /// If there are more than `kept` frozen generations, folds part of the oldest into the base, or drops it if there
+    /// is no base.
     pub(super) fn fold_step(&mut self, kept: usize) {
         (0..parts_to_fold(self.frozen.len(), kept)).for_each(|_| self.fold_part(kept));
     }
@@ -235,8 +240,8 @@ impl MemberIndex {
         }
     }
 
-    /// Rows of generations that were folded down are looked for in sealed rows from now on. Gives what is to be dropped, which
-    /// takes time.
+    /// Removes the base layer, so that folded generations are looked up in sealed rows from now on. Returns it, because
+    /// dropping it is slow.
     pub(super) fn let_go_of_base(&mut self) -> Option<Layer> {
         self.base.take()
     }
@@ -246,7 +251,7 @@ impl MemberIndex {
     }
 }
 
-/// The users that the id of a 1:1 names, ascending; one twice is one.
+/// The users in a 1:1's id, in ascending order. Notes to self yield one user.
 pub(super) fn direct_users(conversation: ConversationId) -> Option<impl Iterator<Item = UserId>> {
     match conversation.name() {
         Some(ConversationName::Direct(low, high)) => {

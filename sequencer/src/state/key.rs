@@ -1,7 +1,7 @@
-//! The keys of state: what a command touches, named before it is applied.
+//! State keys, and the keys that each command touches, which are known before it is applied.
 //!
-//! The shard's own row, outboxes, inboxes and the dedup window are always in memory; they are named all the same, so
-//! that the list is complete.
+//! The shard's own row, outboxes, inboxes and the dedup window are always in memory. They are listed anyway, so that
+//! the list is complete.
 
 use logstore::id::{Bucket, ConversationId, ConversationName, MediaId, SeqId, ShardId, UserId};
 
@@ -9,7 +9,7 @@ use super::index::direct_users;
 use super::{ChangesRow, PushTokensRow, Reactor, ReactorsRow, Redacted, claimed};
 use crate::{Command, Effect, Follow, Import, MediaStep, People, Redaction};
 
-/// Names one row of state.
+/// The key of one state row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Key {
     /// A conversation.
@@ -20,14 +20,14 @@ pub enum Key {
     User(UserId),
     /// A claimed name.
     Name(String),
-    /// What a home knows of a user's relation to a peer.
+    /// A user's relation to a peer, on the user's home shard.
     Relation(UserId, UserId),
-    /// The outbox to a shard: which effects wait.
+    /// The outbox to a shard, with its range of pending effects.
     Outbox(ShardId),
     /// The effects waiting for a shard whose numbers, divided by [`OutboxRow::PAGE_LEN`](super::OutboxRow::PAGE_LEN),
     /// give this. Only in sealed rows; in memory an outbox is one row.
     OutboxPage(ShardId, u64),
-    /// What was applied of a shard's outbox.
+    /// The progress of applying a shard's outbox.
     Inbox(ShardId),
     /// The shard's own row: buckets, epoch, history, log time, window floor, last server_msg_id.
     Shard,
@@ -35,28 +35,29 @@ pub enum Key {
     Trimmed(Bucket, ConversationId),
     /// A note that a message was recalled.
     Recalled(Bucket, ConversationId, SeqId),
-    /// A note that a user's messages were erased, for ever; as long as it is not done the shard's row says it, too.
+    /// A permanent note that a user's messages were erased. While the erasure is in progress, the shard's row lists it
+    /// too.
     Erased(UserId),
-    /// That a user has a row in a conversation: written once, when the member row is made. Only in sealed rows; in memory it is
-    /// an index.
+    /// A membership index entry: a user has a member row in a conversation. Written once, when that row is created. It
+    /// exists only in sealed rows; memory has an index instead.
     Place(UserId, ConversationId),
-    /// What is counted over all rows; a state without it was sealed before there were places.
+    /// Counters over all rows. A state without this row was sealed before `Place` rows existed.
     Figures,
-    /// What is said of the cluster: of its nodes, its gateways, and what is set for all.
+    /// The cluster metadata: nodes, gateways and cluster-wide settings.
     Facts,
-    /// What has become of neighbouring messages; see [`ChangesRow::page_of`].
+    /// The edit and reaction state of adjacent messages; see [`ChangesRow::page_of`].
     Changes(ConversationId, u64),
-    /// Some of those who reacted to a message; see [`ReactorsRow::part_of`].
+    /// One partition of the users who reacted to a message; see [`ReactorsRow::part_of`].
     Reactors(ConversationId, SeqId, u8),
-    /// The push tokens filed at a place: a user's home, or a token's own.
+    /// The push tokens stored under a user's home, or under a token's own location.
     PushTokens(ConversationId),
-    /// Who follows this shard's log from outside.
+    /// The positions of this shard's log followers.
     Followers,
-    /// Something that was uploaded, at its owner's home.
+    /// An uploaded file, on its owner's home shard.
     Media(MediaId),
     /// How much a user has uploaded.
     Uploads(UserId),
-    /// A note of how long the messages of a conversation last.
+    /// A note with a conversation's message lifetimes.
     Lifetimes(ConversationId),
     /// A note that a copy of an erased user's words is to be dropped.
     Redacted(Box<Redacted>),
@@ -73,12 +74,12 @@ impl Key {
         Key::Recalled(conversation.bucket(), conversation, seq)
     }
 
-    /// Where it says what has become of a message.
+    /// The key of the row with a message's edit and reaction state.
     pub fn changes(conversation: ConversationId, seq: SeqId) -> Key {
         Key::Changes(conversation, ChangesRow::page_of(seq))
     }
 
-    /// Whether it is that of a note for merges, which no state is made of.
+    /// Whether this is the key of a note for compaction, which is not part of the state.
     pub fn is_note(&self) -> bool {
         matches!(self, Key::Trimmed(..) | Key::Recalled(..) | Key::Erased(_) | Key::Lifetimes(_) | Key::Redacted(_))
     }
@@ -181,7 +182,7 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
     }
 }
 
-/// The keys of a send, [`Key::Shard`] apart. A 1:1 says in its own row who may write.
+/// The keys of a send, except [`Key::Shard`]. A 1:1's own row says who may write.
 pub(super) fn keys_of_send(conversation: ConversationId, sender: UserId, touch: &mut impl FnMut(Key)) {
     touch(Key::Conversation(conversation));
     if let Some(ConversationName::Group(_)) = conversation.name() {
@@ -189,7 +190,7 @@ pub(super) fn keys_of_send(conversation: ConversationId, sender: UserId, touch: 
     }
 }
 
-/// Of a change of a message.
+/// The keys of an edit or reaction.
 fn keys_of_change(conversation: ConversationId, actor: UserId, seq: SeqId, touch: &mut impl FnMut(Key)) {
     [Key::Conversation(conversation), Key::Member(conversation, actor), Key::changes(conversation, seq)]
         .into_iter()
@@ -288,7 +289,7 @@ fn keys_of_effect(effect: &Effect, touch: &mut impl FnMut(Key)) {
         Effect::TokenTaken(held) => touch(Key::PushTokens(ConversationId::system(held.user))),
         Effect::GrantDirect { conversation, .. } => {
             touch(Key::Conversation(*conversation));
-            // Both get a row when it opens.
+            // Both users get a member row when the 1:1 opens.
             for user in direct_users(*conversation).into_iter().flatten() {
                 touch(Key::Member(*conversation, user));
             }

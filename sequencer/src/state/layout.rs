@@ -1,15 +1,15 @@
-//! Which seals are to be one segment: the merges that the log has asked for.
+//! The segment layout: the merges that the log has requested, as ranges of seals that each form one segment.
 //!
-//! What always holds: spans ascend and do not overlap; a span takes the place of whole spans and seals, never of parts,
-//! so that a replica that has carried out some of the merges can carry out the others. Nothing but replicated
-//! commands changes it: every replica converges to the same segments, whenever it finds the time.
+//! Invariants: spans are in ascending order and do not overlap. A span replaces only whole spans and seals, so a
+//! replica that has run some of the merges can run the rest. Only replicated commands change the layout, so every
+//! replica converges on the same segments in its own time.
 
 use logstore::id::{LogIndex, SegmentOrdinal};
 use logstore::segment::Level;
 
 use crate::Refusal;
 
-/// Seals that are to be one segment.
+/// A range of seals that is to form one segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct MergedSpan {
     /// The first of them.
@@ -18,16 +18,17 @@ pub struct MergedSpan {
     pub last: SegmentOrdinal,
     /// The segment's level: 1 for a merge of seals, one more than its inputs' for a merge of merges.
     pub level: Level,
-    /// The entry that asked for it.
+    /// The entry that requested it.
     pub asked_at: LogIndex,
-    /// What was trimmed, recalled or erased by the Seal of this number is dropped; 0: nothing is.
+    /// Data that had been trimmed, recalled or erased as of this seal is dropped. 0 drops nothing.
     pub drops: SegmentOrdinal,
-    /// Trimmed records of later entries keep their heads: those of the dedup window as it was when this was asked for.
+    /// Trimmed records of entries above this keep their heads, because they were in the dedup window when the merge was
+    /// requested.
     pub heads_above: LogIndex,
 }
 
 impl MergedSpan {
-    /// Whether it could be one, be it that of a lone seal that is written once more.
+    /// Whether the span is valid. A rewrite of a single seal is valid too.
     fn could_be(&self) -> bool {
         let has_range = if self.level == Level(0) { self.first == self.last } else { self.first < self.last };
         let drops = if self.level == Level(0) || self.drops.0 > 0 { self.drops >= self.last } else { true };
@@ -42,12 +43,13 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Most spans: at 16 seals of 64 MiB each, 4 TiB of a shard before its merges are merged. 100 KiB of the shard's row.
+    /// Maximum spans. At 16 seals of 64 MiB each, that is 4 TiB per shard before merged segments must be merged again.
+    /// They take 100 KiB of the shard's row.
     pub const SPANS_MAX: usize = 4096;
     /// Most segments that become one.
     pub const INPUTS_MAX: u64 = 64;
 
-    /// The layout of these spans, if they could be one.
+    /// Builds a layout from spans. `None` if they are invalid, unsorted or too many.
     pub fn of(spans: Vec<MergedSpan>) -> Option<Layout> {
         let fits = spans.len() <= Layout::SPANS_MAX && spans.iter().all(MergedSpan::could_be);
         let ascends = spans.windows(2).all(|pair| pair[0].last < pair[1].first);
@@ -59,14 +61,14 @@ impl Layout {
         &self.spans
     }
 
-    /// Up to which Seal the segment that holds a seal drops what was trimmed, recalled or erased; 0: nothing.
+    /// The last seal whose removals are dropped from the segment that holds `seal`, or 0 for none.
     pub fn drops_of(&self, seal: SegmentOrdinal) -> SegmentOrdinal {
         let place = self.spans.partition_point(|span| span.last < seal);
         self.spans.get(place).filter(|span| span.first <= seal).map_or(SegmentOrdinal(0), |span| span.drops)
     }
 
-    /// Takes in a merge of whole segments of the level below, all of seals up to `sealed`, or one segment that is to be written once
-    /// more because it drops more. What was asked for before is done; nothing that was dropped comes back.
+    /// Adds a merge of whole segments of the level below, or a rewrite of one segment that drops more. All seals must
+    /// be at most `sealed`. Repeating an earlier request succeeds, and nothing that was dropped can come back.
     pub fn merge(&mut self, new: MergedSpan, sealed: SegmentOrdinal) -> Result<(), Refusal> {
         if !new.could_be() || new.last > sealed || new.drops > sealed {
             return Err(Refusal::MergeMisfit);
@@ -98,11 +100,11 @@ impl Layout {
     }
 }
 
-/// How many segments of the level below a merge takes; `None` if what is there is not just that. `overlapped` are all spans
-/// that have a seal in common with it.
+/// The number of input segments of a merge. `None` unless its range consists exactly of segments of the level below.
+/// `overlapped` lists all spans that share a seal with it.
 fn inputs(new: &MergedSpan, overlapped: &[MergedSpan]) -> Option<u64> {
     if new.level <= Level(1) {
-        // Lone seals, some of which may have been written once more.
+        // Single seals, some of which may have been rewritten.
         return overlapped.iter().all(|span| span.level == Level(0)).then_some(new.last.0 - new.first.0 + 1);
     }
     let below = Level(new.level.0 - 1);

@@ -1,8 +1,12 @@
-//! Messages that disappear: how long those of a conversation last.
+//! Disappearing messages: the lifetimes of a conversation's messages.
 //!
-//! What always holds: a message lasts as long as was said when it was sent, whatever is said later; a change is a record, so that everybody learns
-//! of it in order; no clock is asked here: whoever reads compares times. Merges know lifetimes from notes, of which the newest counts: a
-//! conversation that has had one always says what holds now.
+//! Invariants:
+//!
+//! - A message keeps the lifetime that was in force when it was sent.
+//! - A change of lifetime is a record, so everyone learns of it in order.
+//! - No clock is read here; readers compare times.
+//! - Compaction learns lifetimes from notes, of which the newest wins. A conversation that has ever had a lifetime
+//!   therefore always records the current one.
 
 use logstore::id::{SeqId, TimeMs};
 use logstore::{Lifetime, RecordKind};
@@ -12,11 +16,12 @@ use super::{ConversationRow, MessageKey, ShardState, Upkeep};
 use crate::{Applied, GroupEdit, GroupEdited, Outcome, Refusal, Send};
 
 impl Upkeep {
-    /// Most lifetimes between which messages were said: each is looked at for a page of history. Beyond it none is changed until the conversation
-    /// is trimmed. The last place is kept for messages that stay, so that nobody is left with ones that disappear.
+    /// Maximum lifetime periods with messages in them. Each is checked for a page of history. At the limit, the
+    /// lifetime cannot change until the conversation is trimmed. The last slot is reserved for turning expiry off, so
+    /// that no conversation is stuck with disappearing messages.
     pub const LIFETIMES_MAX: usize = 128;
 
-    /// Whether these could be a conversation's.
+    /// Whether this is a valid list of lifetimes.
     pub fn are_lifetimes(lifetimes: &[Lifetime]) -> bool {
         let ascends = lifetimes.windows(2).all(|pair| pair[0].from < pair[1].from);
         ascends && (1..=Self::LIFETIMES_MAX).contains(&lifetimes.len())
@@ -24,22 +29,22 @@ impl Upkeep {
 }
 
 impl ConversationRow {
-    /// How long its messages last, from which records on; none: for ever.
+    /// Its message lifetimes, each with the first record that it applies to. Empty if messages never expire.
     pub fn lifetimes(&self) -> &[Lifetime] {
         self.upkeep.as_ref().map_or(&[][..], |upkeep| &upkeep.lifetimes[..])
     }
 
-    /// How many milliseconds lasts what is said now; 0: for ever.
+    /// The lifetime of new messages in milliseconds, or 0 for unlimited.
     pub fn lifetime_ms(&self) -> u64 {
         self.lifetimes().last().map_or(0, |newest| newest.ms)
     }
 
-    /// When a record disappears; 0: never. What the shard itself says stays.
+    /// When a record expires, or 0 for never. Records that the shard generates do not expire.
     pub fn expires(&self, kind: RecordKind, seq: SeqId, time: TimeMs) -> TimeMs {
         if kind.is_made() { TimeMs(0) } else { Lifetime::end_at(self.lifetimes(), seq, time) }
     }
 
-    /// Whether what is said now lasts as long as an earlier message.
+    /// Whether new records get the same lifetime as message `seq`.
     pub(super) fn lasts_as(&self, seq: SeqId) -> bool {
         Lifetime::ms_at(self.lifetimes(), seq) == self.lifetime_ms()
     }
@@ -49,18 +54,18 @@ impl ConversationRow {
         if self.lifetimes().len() < most { Ok(()) } else { Err(Refusal::LimitReached) }
     }
 
-    /// What follows the newest record, which says so, lasts so long.
+    /// Sets the lifetime of the records after the newest one, which announces the change.
     pub(super) fn set_lifetime(&mut self, ms: u64) {
         let said_at = self.last_seq;
         let lifetimes = &mut self.upkeep_mut().lifetimes;
-        // Nobody has said anything under the one before. One that an import says begins later never does.
+        // Drop a previous lifetime under which nothing was sent, and any imported one that would start later.
         lifetimes.retain(|lifetime| lifetime.from < said_at);
         if lifetimes.last().is_none_or(|newest| newest.ms != ms) {
             lifetimes.push(Lifetime { from: said_at.next(), ms });
         }
     }
 
-    /// Takes the place of a row that may have had lifetimes: they do not hold for what comes now.
+    /// When this row replaces `before`, records that its lifetimes no longer apply.
     pub(super) fn end_lifetimes_of(&mut self, before: &ConversationRow) {
         if self.lifetimes().is_empty() && !before.lifetimes().is_empty() {
             let ended = Lifetime { from: self.last_seq.next(), ms: 0 };
@@ -70,7 +75,7 @@ impl ConversationRow {
 }
 
 impl ShardState {
-    /// Of a 1:1 nothing changes but how long its messages last: whoever may write there says it.
+    /// Applies an edit to a 1:1. Only the message lifetime can be changed, by either user who may write there.
     pub(super) fn edit_direct(
         &mut self,
         key: &MessageKey,

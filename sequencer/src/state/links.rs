@@ -1,7 +1,8 @@
-//! Links by which users join a group, whatever it says of others who would like to.
+//! Invite links, which let users join a group regardless of its join policy.
 //!
-//! What always holds: a group knows of a link's secret only a hash; links ascend by it and are few; a link lets in as many as it says and nobody
-//! after its time, by the log, however many come at once; one that lets in nobody any more is forgotten.
+//! Invariants: a group stores only a hash of a link's secret. Links are few, and sorted by that hash. A link admits no
+//! more users than its limit and none after its expiry in log time, however many arrive at once. A link that can admit
+//! nobody is dropped.
 
 use std::sync::Arc;
 
@@ -10,30 +11,30 @@ use logstore::id::{TimeMs, UserId};
 use super::{ConversationRow, GroupSettings};
 use crate::{LinkId, Refusal};
 
-/// A link by which users join.
+/// An invite link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct JoinLink {
-    /// Its name, a hash of its secret.
+    /// Its id, a hash of its secret.
     pub id: LinkId,
-    /// Who has made it. It stays good if he leaves.
+    /// Its creator. The link stays valid if they leave.
     pub by: UserId,
-    /// It is over at this time of the log.
+    /// Its expiry, in log time.
     pub until: TimeMs,
-    /// So many may still join by it.
+    /// The number of uses left.
     pub uses: u32,
 }
 
 impl GroupSettings {
-    /// Most links at a time. Those that are over do not count.
+    /// Maximum links per group, not counting expired ones.
     pub const LINKS_MAX: usize = 32;
 
-    /// A link that lets somebody in now.
+    /// The link with this id, if it has not expired.
     pub fn link(&self, id: LinkId, now: TimeMs) -> Option<&JoinLink> {
         let place = self.links.binary_search_by_key(&id, |link| link.id).ok()?;
         self.links.get(place).filter(|link| now < link.until)
     }
 
-    /// Adds a link, unless it is over already.
+    /// Adds a link, unless it is already expired or has no uses.
     pub(super) fn add_link(&mut self, new: JoinLink, now: TimeMs) -> Result<(), Refusal> {
         if new.until <= now || new.uses == 0 {
             return Ok(());
@@ -50,7 +51,7 @@ impl GroupSettings {
 }
 
 impl ConversationRow {
-    /// Somebody has joined by a link.
+    /// Consumes one use of a link.
     pub(super) fn use_link(&mut self, id: LinkId) {
         let Some(settings) = &mut self.settings else { return };
         let settings = Arc::make_mut(settings);

@@ -1,12 +1,12 @@
-//! A look at applied state whose rows may be in files.
+//! A read view (`Look`) of applied state whose rows may be in files.
 //!
 //! ```text
-//!   look ──▶ something is missing ──▶ it is brought, off the workers ──▶ look again
+//!   read ──▶ rows are missing ──▶ they are loaded, off the workers ──▶ read again
 //! ```
 //!
-//! What always holds: a look reads no file; what it cannot answer it notes as missing and answers as if it were not there, so
-//! that one try finds out all it can, and whoever looks throws away what came of a look that is not complete. What was brought
-//! counts only while memory holds every row that is newer; so a complete look is one at one applied index.
+//! Invariants: a view never reads a file. It records each row that it lacks and treats it as absent, so one attempt
+//! discovers as many as possible. The caller must discard the result of an incomplete view. Loaded rows are valid only
+//! while memory holds every newer row, so a complete view reflects one applied index.
 
 use std::cell::RefCell;
 use std::ops::Deref;
@@ -25,10 +25,10 @@ use super::{
 use crate::store::Row;
 use crate::{GroupChange, Outcome, Refusal};
 
-/// What was read from below memory for one look.
+/// The sealed rows loaded for one read.
 #[derive(Debug, Default)]
 pub struct Brought {
-    /// The newest generation that all of it speaks of.
+    /// The newest generation that all of the loaded data covers.
     pub(crate) as_of: u64,
     pub(crate) rows: HashMap<Key, Option<Row>>,
     pub(crate) places: HashMap<UserId, Vec<ConversationId>>,
@@ -36,30 +36,30 @@ pub struct Brought {
 }
 
 impl Brought {
-    /// Whether it is likely to be asked for again. Who walks the members of a group looks at each of them once.
+    /// Whether the data is likely to be needed again. A scan of a group's members reads each of them only once.
     pub(crate) fn is_worth_keeping(&self) -> bool {
         self.members.is_empty() && (!self.places.is_empty() || self.rows.values().any(Option::is_some))
     }
 }
 
-/// Members of a group with sealed rows, in order of user id.
+/// A request for a range of a group's sealed members, in user id order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct MembersRun {
     pub(crate) group: ConversationId,
-    /// Above this one.
+    /// Start above this user.
     pub(crate) after: UserId,
-    /// At least so many, if there are.
+    /// Return at least this many, if there are enough.
     pub(crate) rows_max: usize,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct SealedMembers {
     pub(crate) users: Vec<UserId>,
-    /// All up to here are among them; `None`: all there are.
+    /// The list is complete up to this user. `None` means to the end.
     pub(crate) upto: Option<UserId>,
 }
 
-/// What a look could not answer.
+/// The data that a view lacked.
 #[derive(Debug, Default)]
 pub struct Missing {
     pub(crate) rows: Vec<Key>,
@@ -68,22 +68,23 @@ pub struct Missing {
 }
 
 impl Missing {
-    /// Whether it could answer everything.
+    /// Whether nothing was missing.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty() && self.places.is_empty() && self.members.is_empty()
     }
 }
 
-/// Users of a group that have a row in it, ended ones included.
+/// A page of the users who have a member row in a group, including former members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MembersAfter {
     /// Ascending.
     pub users: Vec<UserId>,
-    /// There may be more above this one; `None`: there are not.
+    /// The cursor for the next page. `None` if there are no more users.
     pub next_after: Option<UserId>,
 }
 
-/// Applied state, and what was brought for this look. What is always in memory is found as in the state itself.
+/// A read view of the applied state, together with the rows loaded for this read. Always-resident data is reached
+/// through `Deref` to the state.
 pub struct Look<'a> {
     state: &'a ShardState,
     brought: &'a Brought,
@@ -99,7 +100,8 @@ impl Deref for Look<'_> {
 }
 
 impl<'a> Look<'a> {
-    /// A look with what was brought; that is emptied if newer rows may have left memory since.
+    /// Creates a view with the loaded rows. They are discarded if newer rows may have been evicted since they were
+    /// read.
     pub fn new(state: &'a ShardState, brought: &'a mut Brought) -> Look<'a> {
         if brought.as_of < state.released() {
             *brought = Brought::default();
@@ -107,22 +109,22 @@ impl<'a> Look<'a> {
         Look { state, brought, missing: RefCell::default() }
     }
 
-    /// Whether all that was asked for so far was there.
+    /// Whether everything requested so far was available.
     pub fn is_complete(&self) -> bool {
         self.missing.borrow().is_empty()
     }
 
-    /// What was not there.
+    /// The data that was requested but not available.
     pub fn into_missing(self) -> Missing {
         self.missing.into_inner()
     }
 
-    /// A conversation's row; none of one that is being imported, for nobody sees it.
+    /// A conversation's row. `None` while it is hidden by an import.
     pub fn conversation(&self, id: ConversationId) -> Option<&'a ConversationRow> {
         self.any_conversation(id).filter(|row| !row.is_hidden())
     }
 
-    /// A conversation's row, be it that it is being imported.
+    /// A conversation's row, even while it is being imported.
     pub fn any_conversation(&self, id: ConversationId) -> Option<&'a ConversationRow> {
         match self.state.conversations.near(&id) {
             Some(row) => row,
@@ -138,7 +140,7 @@ impl<'a> Look<'a> {
         self.conversation(id)?.direct
     }
 
-    /// A member's row, ended ones included.
+    /// A member's row, including that of a former member.
     pub fn member(&self, conversation: ConversationId, user: UserId) -> Option<&'a MemberRow> {
         let row = match self.state.members.near(&(conversation, user)) {
             Some(row) => row,
@@ -150,7 +152,7 @@ impl<'a> Look<'a> {
         row.filter(|row| !row.is_blank())
     }
 
-    /// Whether a message of this sender would be taken there now.
+    /// Checks that a message from this sender would be accepted now.
     pub fn check_may_write(&self, conversation: ConversationId, sender: UserId) -> Result<(), Refusal> {
         let row = self.conversation(conversation).ok_or(Refusal::NoSuchConversation)?;
         authorise(conversation, sender, row, || self.member(conversation, sender), self.state.time())
@@ -178,7 +180,7 @@ impl<'a> Look<'a> {
         }
     }
 
-    /// What this home knows of a user's relation to a peer.
+    /// A user's relation to a peer, if this is the user's home shard.
     pub fn relation(&self, user: UserId, peer: UserId) -> Option<&'a RelationRow> {
         match self.state.relations.near(&(user, peer)) {
             Some(row) => row,
@@ -189,7 +191,7 @@ impl<'a> Look<'a> {
         }
     }
 
-    /// The devices of a user that can be woken now, the oldest first, if this is his home.
+    /// The user's currently active push tokens, oldest first, if this is their home shard.
     pub fn push_tokens(&self, user: UserId) -> Vec<&'a PushToken> {
         let (account, place) = (self.user(user), ConversationId::system(user));
         let row = match self.state.tokens.near(&place) {
@@ -203,7 +205,7 @@ impl<'a> Look<'a> {
         row.0.iter().filter(|one| one.is_awake(account, self.state.time())).collect()
     }
 
-    /// What has become of some neighbouring messages.
+    /// The edit and reaction state of a page of adjacent messages.
     pub fn changes(&self, conversation: ConversationId, page: u64) -> Option<&'a ChangesRow> {
         match self.state.changes.near(&(conversation, page)) {
             Some(row) => row,
@@ -214,7 +216,7 @@ impl<'a> Look<'a> {
         }
     }
 
-    /// What was uploaded, if this is its owner's home.
+    /// An uploaded file's row, if this is its owner's home shard.
     pub fn media(&self, id: MediaId) -> Option<&'a MediaRow> {
         match self.state.media.near(&id) {
             Some(row) => row,
@@ -225,7 +227,7 @@ impl<'a> Look<'a> {
         }
     }
 
-    /// Some of those who reacted to a message.
+    /// One partition of the users who reacted to a message.
     pub fn reactors(&self, conversation: ConversationId, seq: SeqId, part: u8) -> Option<&'a ReactorsRow> {
         match self.state.reactors.near(&(conversation, seq, part)) {
             Some(row) => row,
@@ -236,7 +238,7 @@ impl<'a> Look<'a> {
         }
     }
 
-    /// How much a user has uploaded, if this is his home.
+    /// A user's upload usage, if this is their home shard.
     pub fn uploads(&self, user: UserId) -> Option<&'a UploadsRow> {
         match self.state.uploads.near(&user) {
             Some(row) => row,
@@ -247,13 +249,13 @@ impl<'a> Look<'a> {
         }
     }
 
-    /// Whether memory knows of a conversation of this shard in which a user has a row.
+    /// Whether the in-memory index has a conversation of this user on this shard.
     pub fn is_somewhere(&self, user: UserId) -> bool {
         self.state.index.conversations_of(user).next().is_some()
     }
 
-    /// The conversations of this shard in which a user has a row, ended ones included, as far as that is known without a look at the rows:
-    /// some may be of an import that was given up. In no order.
+    /// The conversations on this shard in which a user has a member row, including those they have left, unordered.
+    /// Only the index is read, so some may belong to an aborted import.
     pub fn places_of(&self, user: UserId) -> SmallVec<[ConversationId; 4]> {
         let mut conversations: SmallVec<_> = self.state.index.conversations_of(user).collect();
         if !self.state.is_whole() {
@@ -261,15 +263,15 @@ impl<'a> Look<'a> {
                 Some(sealed) => conversations.extend_from_slice(sealed),
                 None => self.missing.borrow_mut().places.push(user),
             }
-            // Sealed a moment ago, they are in both.
+            // Recently sealed memberships are in both lists.
             conversations.sort_unstable();
             conversations.dedup();
         }
         conversations
     }
 
-    /// All conversations of this shard in which a user has a row, ended ones included, in no order. Whoever asks is taken to want
-    /// the conversations' rows next.
+    /// The conversations on this shard in which a user has a member row, including those they have left, unordered.
+    /// Assumes that the caller wants the conversations' rows next, and requests them too.
     pub fn conversations_of(&self, user: UserId) -> Vec<(ConversationId, &'a MemberRow)> {
         let row = |id: ConversationId| {
             let member = self.member(id, user);
@@ -281,7 +283,8 @@ impl<'a> Look<'a> {
         self.places_of(user).into_iter().filter_map(row).collect()
     }
 
-    /// Users above `after` that have a row in a conversation, ended ones included: about the first `rows_max` of them.
+    /// About the first `rows_max` users above `after` who have a member row in a conversation, including former
+    /// members.
     pub fn members_after(&self, group: ConversationId, after: UserId, rows_max: usize) -> MembersAfter {
         let mut users: Vec<UserId> = match direct_users(group) {
             Some(both) => both.collect(),
@@ -298,13 +301,14 @@ impl<'a> Look<'a> {
                 }
                 None => self.missing.borrow_mut().members.push(run),
             }
-            // Sealed a moment ago, they are in both: a page is as long as without files.
+            // Recently sealed members are in both lists. Deduplicate, so that a page has the same length as without
+            // files.
             users.sort_unstable();
             users.dedup();
         }
         users.retain(|user| *user > after);
         if users.len() > rows_max {
-            // A large group is walked in many looks: each finds its place in all users, and sorts only its own.
+            // A large group is scanned in many reads. Each selects its page from all users, and sorts only that page.
             users.select_nth_unstable(rows_max);
             users.truncate(rows_max);
             upto = users.iter().max().copied();
@@ -313,7 +317,7 @@ impl<'a> Look<'a> {
         MembersAfter { users, next_after: upto }
     }
 
-    /// The answer to a change whose id was accepted before, for a request of this hash.
+    /// The result for a change whose id was accepted before with the request hash `asked`.
     pub(crate) fn repeated_change(
         &self,
         change: &GroupChange,
@@ -323,7 +327,7 @@ impl<'a> Look<'a> {
         repeated_change(change, seq, asked, |user| self.member(change.group, user))
     }
 
-    /// A row that memory says nothing of.
+    /// Looks up a row that is not in memory among the loaded ones, or records it as missing.
     fn brought(&self, key: Key) -> Option<&'a Row> {
         if self.state.is_whole() {
             return None;

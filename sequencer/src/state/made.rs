@@ -1,4 +1,4 @@
-//! Records whose bodies apply makes: how they come to be, and what of their heads is only in their commands.
+//! Records whose bodies apply generates: appending them, and recovering their head fields from their commands.
 
 use bytes::Bytes;
 use logstore::id::{BodyHash, ClientMsgId, ConnectionId, UserId};
@@ -11,19 +11,19 @@ use super::send::RECORD_HEAD_BYTES;
 use super::{MessageKey, ShardState};
 use crate::{Applied, Command, Outcome, Refusal, Stored};
 
-/// What a command says of the record it makes.
+/// The record head fields that come from a command.
 pub(crate) struct AskedBy {
-    /// What the record is.
+    /// The record's kind.
     pub kind: RecordKind,
     /// Its sender.
     pub sender: UserId,
-    /// Names it once.
+    /// Its idempotency key.
     pub request: ClientMsgId,
-    /// Tells a repeated request from another.
+    /// The hash that distinguishes a retry from a different request.
     pub hash: BodyHash,
 }
 
-/// What of a record's head is in the command that made it; `None` if that makes none.
+/// The head fields of the record that a command appends. `None` if it appends none.
 pub(crate) fn asked_by(command: &Command) -> Option<AskedBy> {
     let membership = |sender, request, hash| AskedBy { kind: RecordKind::MEMBERSHIP, sender, request, hash };
     match command {
@@ -58,7 +58,8 @@ pub(crate) fn asked_by(command: &Command) -> Option<AskedBy> {
     }
 }
 
-/// The answer to a command whose id was accepted `before` for what had that hash, and which `asked` for what has this one.
+/// The result for a command whose id was accepted before: a duplicate if the hashes `before` and `asked` match,
+/// otherwise a conflict.
 pub(crate) fn repeated(stored: Stored, before: BodyHash, asked: BodyHash) -> Result<Outcome, Refusal> {
     if before == asked {
         Ok(Outcome::Sent(Stored { duplicate: true, ..stored }))
@@ -68,7 +69,8 @@ pub(crate) fn repeated(stored: Stored, before: BodyHash, asked: BodyHash) -> Res
 }
 
 impl ShardState {
-    /// Appends a record with a body that no command has; `asked` tells a repeated request from another. The conversation exists.
+    /// Appends a record with a generated body. `asked` is the hash that a retry must match. The conversation must
+    /// exist.
     pub(super) fn append_made(
         &mut self,
         key: &MessageKey,

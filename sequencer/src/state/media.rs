@@ -1,7 +1,7 @@
-//! What was uploaded: which messages refer to it, and how much its owner may upload.
+//! Uploaded files: the messages that refer to each, and their owners' upload quotas.
 //!
-//! What always holds: a row stays for ever, so that no id is used twice, but says nothing once its bytes are gone; what is being given up
-//! is referred to by nothing, now and later.
+//! Invariants: a row is kept forever, so that no id is reused, but is blank once the file's bytes are deleted. A file
+//! marked for deletion has no references and cannot get any.
 
 use std::sync::Arc;
 
@@ -10,37 +10,37 @@ use logstore::id::{ConversationId, MediaId, NodeId, SeqId, TimeMs, UserId};
 use super::ShardState;
 use crate::{MediaAbout, MediaStep, MessageName, Outcome, Refusal, UploadTerms};
 
-/// What somebody has uploaded, or is to.
+/// A file that has been uploaded, or is about to be.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct MediaRow {
-    /// Who; nobody: its bytes are gone.
+    /// Its owner, or 0 once its bytes are deleted.
     pub owner: UserId,
-    /// What.
+    /// Its metadata.
     pub about: Arc<MediaAbout>,
-    /// The node that has its bytes, or is to; 0: a store that all nodes reach.
+    /// The node that stores or will store its bytes, or 0 for a store shared by all nodes.
     pub place: NodeId,
-    /// Whether they have come.
+    /// Whether its bytes have arrived.
     pub is_uploaded: bool,
-    /// When its upload is over.
+    /// When its upload expires.
     pub until: TimeMs,
     /// Whether its bytes are being removed.
     pub is_leaving: bool,
-    /// Since when nothing refers to it, if nothing does.
+    /// The time since which it has been unreferenced, if it is.
     pub idle_since: TimeMs,
-    /// Messages that refer to it and of which it is not known yet whether they were sent, and since when.
+    /// Referring messages that are not yet known to have been sent, each with the time of its reference.
     pub sending: Vec<(MessageName, TimeMs)>,
     /// Messages that refer to it.
     pub messages: Vec<(ConversationId, SeqId)>,
 }
 
-/// How much a user has uploaded.
+/// A user's upload usage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct UploadsRow {
     /// Days since the epoch at the last upload.
     pub day: u64,
     /// Bytes on that day.
     pub bytes_on_day: u64,
-    /// Uploads that no message refers to yet, and when each is over.
+    /// Uploads that no message refers to yet, with their expiry times.
     pub open: Vec<(MediaId, TimeMs)>,
 }
 
@@ -48,7 +48,7 @@ pub struct UploadsRow {
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
 impl MediaRow {
-    /// Whether there is something that messages may refer to.
+    /// Whether the file exists and is not being deleted.
     pub fn is_there(&self) -> bool {
         self.owner != UserId(0) && !self.is_leaving
     }
@@ -60,7 +60,7 @@ impl MediaRow {
 
     fn refer(&mut self, message: MessageName, messages_max: u32, now: TimeMs) -> Result<(), Refusal> {
         if let Some((_, since)) = self.sending.iter_mut().find(|(known, _)| *known == message) {
-            // It is on its way once more.
+            // The message is being sent again.
             *since = now;
             return Ok(());
         }
@@ -71,8 +71,8 @@ impl MediaRow {
         Ok(())
     }
 
-    /// Settles a message. One that was refused may have been sent again and accepted before that refusal is told here: so its place counts
-    /// whenever it is said.
+    /// Records a referring message's outcome. A refused message may be resent and accepted before its refusal is
+    /// reported here, so a seq_id counts whenever it arrives.
     fn settle(&mut self, message: MessageName, seq: SeqId, now: TimeMs) {
         let before = self.sending.len();
         self.sending.retain(|(known, _)| *known != message);
@@ -93,7 +93,7 @@ impl UploadsRow {
         if self.day == now.0 / DAY_MS { self.bytes_on_day } else { 0 }
     }
 
-    /// Uploads that are not over and that no message refers to.
+    /// The number of unexpired uploads that no message refers to.
     pub fn open_at(&self, now: TimeMs) -> usize {
         self.open.iter().filter(|(_, until)| *until > now).count()
     }
@@ -132,7 +132,7 @@ impl ShardState {
             MediaStep::Settle { media, message, seq } => {
                 let mut row = self.media_there(media)?;
                 row.settle(message, seq, now);
-                // Not before it is taken: who may write nowhere would upload without end.
+                // Only once the message is accepted, or a user who may write nowhere could upload without limit.
                 if seq != SeqId(0) && message.sender == row.owner {
                     self.close_upload(media, row.owner);
                 }
@@ -160,7 +160,7 @@ impl ShardState {
                 }
             }
         }
-        // Whoever looks for what nothing refers to looks at sealed rows.
+        // The scan for unreferenced files reads sealed rows.
         self.note_for_files();
         Ok(Outcome::Done)
     }
@@ -171,7 +171,7 @@ impl ShardState {
             if !known.is_there() || known.owner != row.owner || known.about != row.about {
                 return Err(Refusal::IdempotencyConflict);
             }
-            // It is uploaded by a newer request then, to whoever was asked for it.
+            // A newer request takes over the upload, on the node that received that request.
             let until = known.until.max(row.until);
             let place = if known.is_uploaded { known.place } else { row.place };
             self.media.insert(media, MediaRow { until, place, ..known.clone() });

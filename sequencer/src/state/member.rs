@@ -1,4 +1,4 @@
-//! A member's row, and the body of the record that changes it.
+//! A member's row, and the body of a membership record.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use smallvec::{SmallVec, smallvec};
 use super::{InGroup, PersonalRow};
 use crate::codec;
 
-/// `[join, end)` in seq_ids. `end` is the seq_id of the leave record + 1: the leave record is the last thing
-/// the leaver receives.
+/// A membership interval, `[join, end)` in seq_ids. `end` is the leave record's seq_id + 1, so the leave record is the
+/// last one that a departing member receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Interval {
     /// The record that made the user a member.
@@ -26,7 +26,7 @@ impl Interval {
     }
 }
 
-/// What a member may do.
+/// A member's role, which determines their permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
     /// Everything.
@@ -37,14 +37,14 @@ pub enum Role {
     Member,
 }
 
-/// What a conversation's shard knows of one user in it.
+/// One user's state in a conversation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MemberRow {
-    /// Ended ones are kept; the last one may be open.
+    /// Their membership intervals. Closed ones are kept, and the last may be open.
     pub intervals: SmallVec<[Interval; 1]>,
     /// Nothing before it is shown, whatever the intervals say.
     pub visible_from: SeqId,
-    /// What the member may do while a member.
+    /// The member's role while they are a member.
     pub role: Role,
     /// Received up to here.
     pub delivered: SeqId,
@@ -54,24 +54,24 @@ pub struct MemberRow {
     pub read_ordinal: Ordinal,
     /// The conversation's ordinal just before the current interval began, or at the last record that the member has cleared in it.
     pub join_ordinal: Ordinal,
-    /// The conversation's ordinal and log time at the last leave record: all that a list shows of what has been left.
-    /// 0 before the first.
+    /// The conversation's ordinal and log time at the user's last leave record, which is all that a list shows of a
+    /// conversation they have left. 0 if they never left.
     pub left_at: (Ordinal, TimeMs),
     /// The entry that changed this row last.
     pub changed_at: LogIndex,
-    /// His phones were woken for messages up to here, so that who leads next does not wake them again.
+    /// Push notifications were sent for messages up to here, so the next leader does not repeat them.
     pub woken: SeqId,
-    /// What only the member himself sees; `None`: the conversation as it is. Shared between the generations of state.
+    /// The member's own settings. `None` means the defaults. Shared between generations of state.
     pub personal: Option<Arc<PersonalRow>>,
-    /// What the group keeps of the member beside his role; `None`: nothing. Shared like `personal`.
+    /// The member's group-specific data other than their role, if any. Shared like `personal`.
     pub in_group: Option<Arc<InGroup>>,
 }
 
 impl MemberRow {
-    /// Who comes and goes more often than that is refused: every interval ever is asked about at every record.
+    /// Limit on how often a user can join, because every interval is checked for every record.
     pub const INTERVALS_MAX: usize = 64;
 
-    /// The row of somebody who joins for the first time, by record `seq`; nothing before it is shown.
+    /// The row of a user who first joins at record `seq`. Nothing before that is shown.
     pub(super) fn joined(seq: SeqId, ordinal: Ordinal, role: Role, index: LogIndex) -> MemberRow {
         MemberRow {
             intervals: smallvec![Interval { join: seq, end: None }],
@@ -89,7 +89,7 @@ impl MemberRow {
         }
     }
 
-    /// The row of somebody who never was a member: what is left of one that an import made and that was given up.
+    /// The row of a user who was never a member. It is what an aborted import leaves behind.
     pub fn blank() -> MemberRow {
         MemberRow { intervals: SmallVec::new(), ..MemberRow::joined(SeqId(0), Ordinal(0), Role::Member, LogIndex(0)) }
     }
@@ -113,13 +113,13 @@ impl MemberRow {
 /// The body of a membership record.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct MembershipBody {
-    /// Who did it.
+    /// The acting user.
     pub actor: UserId,
-    /// Who became a member by it.
+    /// The users who joined.
     pub joined: Vec<UserId>,
-    /// Who ceased to be one by it.
+    /// The users who left.
     pub left: Vec<UserId>,
-    /// Who owns the group from here on, if its owner is among those who left; 0: whoever did.
+    /// The new owner if the previous one left, or 0 if ownership is unchanged.
     pub owner: UserId,
 }
 

@@ -1,6 +1,7 @@
-//! Which rows are in memory, and which may be only below it, in sealed files.
+//! Manages which rows are in memory and which are only in sealed files ("below" memory).
 //!
-//! What always holds: a row leaves memory only when one as new is below; whoever looks at a row has made sure that it is near.
+//! Invariants: a row is evicted only when an equally new version is sealed. Code that reads a row must first make sure
+//! that it is in memory ("near").
 
 use std::sync::Arc;
 
@@ -61,8 +62,9 @@ impl ShardState {
         self.dedup.compact(self.released);
     }
 
-    /// Sealed rows are kept in memory only as far as they take about this many bytes. Every table has a share: a send looks at a
-    /// conversation and, in groups, a member; the rest is for who signs in and where he is, who meets whom, and what becomes of messages.
+    /// Limits the sealed rows cached in memory to about this many bytes. Each table gets a share. A send reads a
+    /// conversation and, in groups, a member. The rest is for accounts, the membership index, relations, and message
+    /// changes.
     pub fn keep_at_most(&mut self, bytes: usize) {
         self.conversations.keep_at_most(bytes / 16 * 5);
         self.index.keep_at_most(bytes / 16);
@@ -77,28 +79,28 @@ impl ShardState {
         self.uploads.keep_at_most(bytes / 64);
     }
 
-    /// What is below memory from now on: it has every row up to the last Seal.
+    /// Sets the source of sealed rows, which must have every row up to the last `Seal`.
     pub(crate) fn set_below(&mut self, below: Arc<dyn StateSource>) {
         self.released = self.generation() - 1;
         self.below = below;
     }
 
-    /// Whether every row is in memory, so that nothing has to be looked for below.
+    /// Whether every row is in memory, so that no sealed row needs to be read.
     pub fn is_whole(&self) -> bool {
         self.is_whole
     }
 
-    /// Of generations up to this one rows may be only in sealed ones.
+    /// The last generation whose rows may have been evicted.
     pub fn released(&self) -> u64 {
         self.released
     }
 
-    /// Large things nobody looks at any more, to be dropped where that may take time.
+    /// Takes large unused structures, so that the caller can drop them where that may be slow.
     pub fn take_to_drop(&mut self) -> Option<impl Send + use<>> {
         (!self.to_drop.is_empty()).then(|| std::mem::take(&mut self.to_drop))
     }
 
-    /// Notes, once, that rows were let go of; gives the part of the index that had all of them.
+    /// On the first eviction, marks the state as no longer entirely in memory and returns the index's base layer.
     pub(super) fn whole_index_to_drop(&mut self) -> Option<index::Layer> {
         let evicted = self.conversations.has_evicted()
             || self.members.has_evicted()
@@ -117,7 +119,7 @@ impl ShardState {
         self.index.let_go_of_base()
     }
 
-    /// Whether a look at this key is answered from memory, be it that there is no row.
+    /// Whether a read of this key can be answered from memory, even if the answer is that there is no row.
     pub fn is_near(&self, key: &Key) -> bool {
         let is_held = match key {
             Key::Conversation(id) => self.conversations.near(id).is_some(),
@@ -137,8 +139,8 @@ impl ShardState {
         is_held || self.is_whole || !self.below.may_contain(key)
     }
 
-    /// Takes in what is below memory for a key (`None`: nothing is); rows written since hide it. A row of another kind
-    /// than the key's is a defect of the source.
+    /// Loads the sealed row for a key, or with `None` its absence. Newer rows in memory take precedence. A row of the
+    /// wrong kind for its key is a bug in the source, and panics.
     pub fn load(&mut self, key: Key, row: Option<Row>) {
         match (key, row) {
             (Key::Conversation(id), None) => self.conversations.load(id, None),
@@ -177,7 +179,7 @@ impl ShardState {
         }
     }
 
-    /// What was loaded for a key is not needed any more. It is kept as long as there is room.
+    /// Unpins the row loaded for a key. It stays cached while there is room.
     pub fn unload(&mut self, key: &Key) {
         match key {
             Key::Conversation(id) => self.conversations.unload(id),
@@ -196,8 +198,8 @@ impl ShardState {
         }
     }
 
-    /// Keeps of what a look has brought what every sign-in, attach and list asks for, as long as there is room. Nothing, if newer rows may
-    /// have left memory since it was read.
+    /// Caches those rows loaded for a read that every sign-in, attach and list needs, while there is room. Does nothing
+    /// if newer rows may have been evicted since they were read.
     pub(crate) fn keep_brought(&mut self, brought: Brought) {
         if brought.as_of < self.released {
             return;
@@ -215,9 +217,8 @@ impl ShardState {
         }
     }
 
-    /// Lets go of what is held of generations up to this one: their segments are published on this replica, so look-ups
-    /// find ids there that have left the dedup window, and their rows need not be kept whole. Changes nothing that apply
-    /// can see.
+    /// Releases the generations up to `upto`, whose segments are published on this replica. Ids that have left the
+    /// dedup window are now found there, and the frozen rows need not stay intact. Changes nothing that apply can see.
     pub fn release_published(&mut self, upto: u64) {
         self.dedup.release(upto);
         self.release_frozen(upto);

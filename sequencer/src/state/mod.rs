@@ -157,40 +157,40 @@ pub struct ShardState {
     outboxes: Table<ShardId, OutboxRow>,
     inboxes: Table<ShardId, InboxRow>,
     index: MemberIndex,
-    /// By the entry that is being applied.
+    /// Users given a member row by the entry being applied.
     placed: Vec<UserId>,
     figures: Figures,
     facts: Facts,
-    /// None: nobody ever followed, and nothing is sealed.
+    /// `None` if there was never a log follower, in which case no row is sealed.
     followers: Option<Followers>,
     /// Left since the last Seal.
     redactions: RedactionNotes,
     unsealed_bytes: u64,
-    /// Of each frozen generation that is kept whole, oldest first.
+    /// The non-table state of each frozen generation that is kept intact, oldest first.
     at_seals: VecDeque<Arc<AtSeal>>,
-    /// Frozen generations from this one on are kept whole; one beyond all: nobody seals.
+    /// Frozen generations from this one on are kept intact. `u64::MAX` if nothing builds segments.
     kept_from: u64,
     below: Arc<dyn StateSource>,
     /// Whether every row is in memory.
     is_whole: bool,
-    /// Of generations up to this one rows may be only in sealed ones.
+    /// The last generation whose rows may have been evicted.
     released: u64,
-    /// Large things nobody looks at any more: dropping them is not for whoever applies.
+    /// Large unused structures, which should not be dropped on the apply path.
     to_drop: Vec<index::Layer>,
 }
 
-/// Most members of a group, now and ever: 100,000 rows of 128 bytes are as much as one conversation may cost a shard.
-/// What a cluster allows is configuration, below this, and comes with each command that adds some.
+/// Hard limit on a group's members. 100,000 rows of 128 bytes is the most that one conversation may cost a shard. A
+/// cluster can configure a lower limit, which is sent with each command that adds members.
 pub const MEMBERS_MAX: usize = 100_000;
 
 impl ShardState {
-    /// The state before the first entry, with nothing below it.
+    /// The state before the first entry, with no sealed rows.
     pub fn new(shard: ShardId) -> ShardState {
         ShardState::above(shard, Arc::new(NothingSealed))
     }
 
-    /// The state before the first entry whose rows may be in `below`. Apply never reads from there: it asserts that
-    /// [`crate::store::Prefetch`] has done so.
+    /// The state before the first entry, with `below` as its source of sealed rows. Apply never reads from there: it
+    /// asserts that [`crate::store::Prefetch`] has done so.
     pub fn above(shard: ShardId, below: Arc<dyn StateSource>) -> ShardState {
         ShardState {
             own: OwnRow::new(shard),
@@ -254,7 +254,7 @@ impl ShardState {
         self.own.level
     }
 
-    /// The life of this shard's outbox; 0 before `Init`.
+    /// The incarnation of this shard's outbox. 0 before `Init`.
     pub fn incarnation(&self) -> u64 {
         self.own.incarnation
     }
@@ -264,22 +264,22 @@ impl ShardState {
         (self.own.table_epoch, &self.own.table)
     }
 
-    /// The merges that the log has asked for.
+    /// The merges that the log has requested.
     pub fn layout(&self) -> &Layout {
         &self.own.layout
     }
 
-    /// Whose messages are being erased.
+    /// The erasures in progress.
     pub fn erasures(&self) -> &Erasures {
         &self.own.erasures
     }
 
-    /// What was begun and is not done.
+    /// The multi-command operations in progress.
     pub fn unfinished(&self) -> &Unfinished {
         &self.own.unfinished
     }
 
-    /// How much trims have removed.
+    /// Counts of trimmed messages.
     pub fn trimmed(&self) -> Trimmed {
         self.own.trimmed
     }
@@ -299,7 +299,7 @@ impl ShardState {
         self.figures.conversations
     }
 
-    /// What is said of the cluster, if this is the shard where that is kept.
+    /// The cluster metadata, if this is the shard that stores it.
     pub fn facts(&self) -> &Facts {
         &self.facts
     }
@@ -315,34 +315,34 @@ impl ShardState {
         self.conversation(id)?.direct
     }
 
-    /// What this home knows of a user's relation to a peer.
+    /// A user's relation to a peer, if this is the user's home shard.
     pub fn relation(&self, user: UserId, peer: UserId) -> Option<&RelationRow> {
         debug_assert!(self.is_near(&Key::Relation(user, peer)), "a row that is not in memory is looked at");
         self.relations.get(&(user, peer))
     }
 
-    /// A member's row, ended ones included.
+    /// A member's row, including that of a former member.
     pub fn member(&self, conversation: ConversationId, user: UserId) -> Option<&MemberRow> {
         debug_assert!(self.is_near(&Key::Member(conversation, user)), "a row that is not in memory is looked at");
         self.members.get(&(conversation, user)).filter(|row| !row.is_blank())
     }
 
-    /// All member rows of a conversation in order of user id, ended ones included.
+    /// All member rows of a conversation in user id order, including former members.
     pub fn members(&self, conversation: ConversationId) -> impl Iterator<Item = (UserId, &MemberRow)> {
         debug_assert!(self.is_whole, "of a state that is not whole a `Look` tells who is where");
         let users = direct_users(conversation).into_iter().flatten().chain(self.index.users_of(conversation));
         users.filter_map(move |user| Some((user, self.member(conversation, user)?)))
     }
 
-    /// All conversations of this shard in which a user has a row, ended ones included, in no order.
+    /// All conversations on this shard in which a user has a member row, including those they have left, unordered.
     pub fn conversations_of(&self, user: UserId) -> impl Iterator<Item = (ConversationId, &MemberRow)> {
         debug_assert!(self.is_whole, "of a state that is not whole a `Look` tells who is where");
         let conversations = self.index.conversations_of(user);
         conversations.filter_map(move |conversation| Some((conversation, self.member(conversation, user)?)))
     }
 
-    /// Users who have a row that memory knows the place of, in classes from 0 on, some more than once; `None` beyond the last. A user
-    /// is always in the same one.
+    /// The users of one hash class in the in-memory membership index, possibly repeated. Classes are numbered from 0,
+    /// and `None` is returned after the last. A user is always in the same class.
     pub(crate) fn placed_in(&self, class: usize) -> Option<impl Iterator<Item = UserId>> {
         self.index.users_in(class)
     }
@@ -359,13 +359,13 @@ impl ShardState {
         self.names.get(name)
     }
 
-    /// What was uploaded, if this is its owner's home.
+    /// An uploaded file's row, if this is its owner's home shard.
     pub fn media(&self, id: MediaId) -> Option<&MediaRow> {
         debug_assert!(self.is_near(&Key::Media(id)), "a row that is not in memory is looked at");
         self.media.get(&id)
     }
 
-    /// How much a user has uploaded, if this is his home.
+    /// A user's upload usage, if this is their home shard.
     pub fn uploads(&self, user: UserId) -> Option<&UploadsRow> {
         debug_assert!(self.is_near(&Key::Uploads(user)), "a row that is not in memory is looked at");
         self.uploads.get(&user)
@@ -386,7 +386,7 @@ impl ShardState {
         targets
     }
 
-    /// What was applied of a shard's outbox.
+    /// This shard's progress through another shard's outbox.
     pub fn inbox(&self, from: ShardId) -> Option<InboxRow> {
         self.inboxes.get(&from).copied()
     }
@@ -401,13 +401,14 @@ impl ShardState {
         self.unsealed_bytes
     }
 
-    /// Whether an id may have been accepted before the dedup window: it must be looked up with
-    /// [`ShardState::look_up_old`] and proposed with [`ShardState::checked_upto`], both taken from one look at the state.
+    /// Whether an id may have been accepted before the dedup window. If so, it must be looked up with
+    /// [`ShardState::look_up_old`] and proposed with [`ShardState::checked_upto`], both from the same view of the
+    /// state.
     pub fn needs_look_up(&self, id: ClientMsgId) -> bool {
         !self.dedup.is_inside(id)
     }
 
-    /// What became of a message whose id was accepted at any time that is still held, in the window or before it.
+    /// The stored result for an id that is still in memory, whether in the dedup window or before it.
     pub fn look_up_old(
         &self,
         conversation: ConversationId,
@@ -417,18 +418,18 @@ impl ShardState {
         self.dedup.find_held(&MessageKey { conversation, sender, id })
     }
 
-    /// The last `Seal` under which [`ShardState::look_up_old`] looks: goes into a command as `checked_upto`.
+    /// The last `Seal` that [`ShardState::look_up_old`] covers. It goes into a command as `checked_upto`.
     pub fn checked_upto(&self) -> u64 {
         self.dedup.generation() - 1
     }
 }
 
-/// What is claimed of a name: how it looks, if that is not how it is written.
+/// The string under which a name is claimed: its first confusable skeleton, or the name itself if none is given.
 pub fn claimed<'a>(name: &'a str, looks: &'a [String]) -> &'a str {
     looks.first().map_or(name, String::as_str)
 }
 
-/// The shard that a name's claim lives in is the owner of this conversation id's bucket.
+/// A conversation id whose bucket determines the shard that stores a name's claim.
 pub fn name_home(name: &str) -> ConversationId {
     ConversationId::group(xxhash_rust::xxh3::xxh3_64(name.as_bytes()) & (ConversationId::ID_LIMIT - 1))
 }

@@ -1,21 +1,20 @@
-//! The shard's own row: which buckets are its, what time its log says it is, the numbers it gives out, and which seals are to be one
-//! segment.
+//! The shard's own row: its buckets, log time, id counters and segment layout.
 //!
-//! What always holds: the time never falls, and no `ServerMsgId` or `UserId` is given out twice.
+//! Invariants: log time never goes backwards, and no `ServerMsgId` or `UserId` is issued twice.
 
 use logstore::id::{BodyHash, Bucket, HistoryId, SeqId, ServerMsgId, ShardId, TimeMs, UserId};
 
 use super::{Erasures, Layout, Trimmed, Unfinished};
 use crate::Level;
 
-/// What a shard knows of itself.
+/// A shard's own state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct OwnRow {
     /// The shard.
     pub shard: ShardId,
     /// `None` until `Init`.
     pub history: Option<HistoryId>,
-    /// The life of its outbox, counted from 1; 0 before `Init`.
+    /// The incarnation of its outbox, starting at 1. 0 before `Init`.
     pub incarnation: u64,
     /// The version of `table`.
     pub table_epoch: u64,
@@ -31,21 +30,21 @@ pub struct OwnRow {
     pub(crate) stored: u64,
     /// A chained digest of all records ever accepted, in order.
     pub(crate) accepted: u64,
-    /// The merges that the log has asked for.
+    /// The merges that the log has requested.
     pub layout: Layout,
-    /// Whose messages are being erased.
+    /// The erasures in progress.
     pub erasures: Erasures,
-    /// How much trims have removed.
+    /// Counts of trimmed messages.
     pub trimmed: Trimmed,
-    /// What was begun and is not done.
+    /// The multi-command operations in progress.
     pub unfinished: Unfinished,
     /// The format level.
     pub level: Level,
-    /// One bit a bucket.
+    /// A bitmap of the buckets that this shard owns.
     owned: Vec<u64>,
 }
 
-/// The 41 bits of milliseconds in an id end here (2094): a time beyond it is taken for this one.
+/// The last time that fits in an id's 41 bits of milliseconds (in 2094). Later times are clamped to it.
 const TIME_MAX: TimeMs = TimeMs(ServerMsgId::EPOCH_MS + (1 << 41) - 1);
 
 impl OwnRow {
@@ -76,7 +75,7 @@ impl OwnRow {
         }
     }
 
-    /// Takes over the bucket table.
+    /// Sets the bucket table.
     pub fn set_table(&mut self, epoch: u64, table: Vec<(Bucket, Bucket, ShardId)>) {
         self.table_epoch = epoch;
         self.table = table;
@@ -103,12 +102,12 @@ impl OwnRow {
         self.owned.iter().map(|bits| bits.count_ones()).sum()
     }
 
-    /// Moves the log's time on to an entry's.
+    /// Advances log time to an entry's timestamp, if that is later.
     pub fn advance(&mut self, entry: TimeMs) {
         self.time = OwnRow::time_after(self.time, entry);
     }
 
-    /// The log's time after an entry of this one.
+    /// The log time after an entry with timestamp `entry`.
     pub(crate) fn time_after(log: TimeMs, entry: TimeMs) -> TimeMs {
         log.max(entry.min(TIME_MAX))
     }
@@ -125,14 +124,14 @@ impl OwnRow {
         UserId((ms & ((1 << 41) - 1)) << 21 | u64::from(self.shard.0 & 0xfff) << 9 | u64::from(counter))
     }
 
-    /// Ids up to these are taken, whoever gave them out: those that follow are higher.
+    /// Marks the ids up to these as used, wherever they were issued, so that later ids are higher.
     pub(crate) fn take_ids_upto(&mut self, record: ServerMsgId, user: UserId) {
         let taken = |ms: u64, per_ms: u16| (ms, per_ms - 1);
         self.last_record = self.last_record.max(taken(record.0 >> 22, OwnRow::RECORDS_PER_MS));
         self.last_user = self.last_user.max(taken(user.0 >> 21, OwnRow::USERS_PER_MS));
     }
 
-    /// Whether an id of a record may still be given out here.
+    /// Whether this shard could still issue this record id.
     pub(crate) fn is_to_come(&self, record: ServerMsgId) -> bool {
         (record.0 >> 22, (record.0 & 0x3ff) as u16) > self.last_record
     }

@@ -1,7 +1,8 @@
-//! What people do with their accounts and make of each other, at home.
+//! Applies account and contact commands on the user's home shard.
 //!
-//! What always holds: a deleted account does nothing any more; whatever changes is told to the user's own devices by a record of the
-//! system log; who may write to a user follows at once in the effects to the 1:1s concerned, or is listed as unfinished until it has.
+//! Invariants: a deleted account can do nothing. Every change is announced to the user's own devices by a system log
+//! record. A change in who may write to a user is either sent at once to the affected 1:1s as effects, or listed as
+//! unfinished until it has been.
 
 use logstore::id::{ConversationId, LogIndex, UserId};
 
@@ -54,7 +55,7 @@ impl ShardState {
         Ok(self.changed(user, UserId(0), out))
     }
 
-    /// Devices that were registered without a session are woken no more either.
+    /// Ends all other sessions, and drops push tokens that were registered without a session.
     fn sign_out_all_but(&mut self, user: UserId, session: u64, out: &mut Applied) -> Result<(), Refusal> {
         self.account_mut(user)?.sign_out_all_but(session);
         self.drop_tokens(user, |token| token.session == 0, out);
@@ -79,7 +80,8 @@ impl ShardState {
         Ok(self.changed(user, UserId(0), out))
     }
 
-    /// Of a deleted account its name is kept, and nothing else: it is nobody's friend any more, and no device is woken for it.
+    /// Sets an account's status. A deleted account keeps only its name: its friendships end and its push tokens are
+    /// dropped.
     fn set_standing(&mut self, user: UserId, standing: Standing, out: &mut Applied) -> Result<Outcome, Refusal> {
         self.check_owned(ConversationId::system(user))?;
         if !self.user(user).ok_or(Refusal::NoSuchUser)?.is_there() {
@@ -105,7 +107,8 @@ impl ShardState {
         Ok(self.changed(user, UserId(0), out))
     }
 
-    /// How far the end of an account is. Messages that were to go with it go, whoever asks again.
+    /// Advances the deletion of an account. Once erasure of its messages was requested, a later request cannot cancel
+    /// that.
     fn go_on_deleting(&mut self, user: UserId, standing: Standing) -> Result<Outcome, Refusal> {
         let row = self.users.get_mut(&user).filter(|_| !standing.is_there()).ok_or(Refusal::NoSuchUser)?;
         let person = row.person_mut();
@@ -129,7 +132,7 @@ impl ShardState {
         Ok(self.changed(user, UserId(0), out))
     }
 
-    /// Also of a deleted account: nobody writes to it any more.
+    /// Resends the permissions to 1:1s. This works for a deleted account too, so that nobody can write to it any more.
     fn grant_anew(&mut self, user: UserId, peers: &[UserId], out: &mut Applied) -> Result<Outcome, Refusal> {
         self.check_owned(ConversationId::system(user))?;
         self.user(user).ok_or(Refusal::NoSuchUser)?;
@@ -156,7 +159,7 @@ impl ShardState {
         if user == peer || !is_user(user) || !is_user(peer) {
             return Err(Refusal::NoSuchUser);
         }
-        // A row that said more could not be read again.
+        // A row with invalid tags could not be decoded again.
         if matches!(&change, ContactChange::Tag(tags) if !Contact::are_tags(tags)) {
             return Err(Refusal::Malformed);
         }
@@ -176,7 +179,7 @@ impl ShardState {
         Ok(self.changed(user, peer, out))
     }
 
-    /// Tells a user's own devices that something of the account has changed, or of what it makes of somebody else.
+    /// Notifies a user's own devices of a change to the account, or to the contact `about`.
     pub(super) fn changed(&mut self, user: UserId, about: UserId, out: &mut Applied) -> Outcome {
         self.tell(user, News::Changed, (user, about), String::new(), out);
         Outcome::Done

@@ -1,7 +1,8 @@
-//! The person behind an account: what a user's home knows beside name, password and sessions.
+//! A user's status, privacy settings, profile and contacts: everything on their home shard besides name, password and
+//! sessions.
 //!
-//! What always holds: contacts are bounded; whatever changes of one notes the entry that did it, so that a device asks only for what
-//! has changed since it asked last, and is told when contacts were forgotten that it may still hold.
+//! Invariants: contacts are bounded. Each contact records the entry that last changed it, so a device can fetch only
+//! the changes since its last sync. It is also told when contacts that it may still hold have been dropped.
 
 use std::collections::BTreeMap;
 
@@ -9,50 +10,51 @@ use logstore::id::{LogIndex, TimeMs, UserId};
 
 use super::{Bots, UserRow};
 
-/// What only accounts have that say more of themselves than a name.
+/// An account's optional data. Accounts with only default values do not store it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Person {
     /// Whether the account may be used.
     pub standing: Standing,
-    /// Who may write to it.
+    /// The users who may write to it.
     pub policy: WhoMayWrite,
-    /// Who sees whether its user is there.
+    /// The users who can see its presence.
     pub seen_by: WhoSees,
-    /// What it tells everybody.
+    /// Its public profile.
     pub profile: Profile,
-    /// Friends, requests, who is blocked.
+    /// Friends, friend requests and blocked users.
     pub contacts: BTreeMap<UserId, Contact>,
-    /// The last entry at which contacts of whom nothing was left to say were forgotten.
+    /// The last entry at which blank contacts were dropped.
     pub forgotten: LogIndex,
-    /// Its bots, or whose bot it is.
+    /// Its bots, or its owner if it is a bot.
     pub bots: Bots,
 }
 
-/// Whether an account may be used.
+/// An account's status.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Standing {
-    /// It may.
+    /// Active.
     #[default]
     Good,
-    /// An administrator has disabled it: nobody signs in, until it is enabled again.
+    /// Disabled by an administrator. Nobody can sign in until it is enabled again.
     Disabled,
-    /// It is gone for ever. Its name stays taken, so that nobody is taken for who had it.
+    /// Permanently deleted. Its name stays taken, so that nobody can be mistaken for its former user.
     Deleted,
-    /// It is gone for everybody, and it is still to be looked whether its user is left in a group, or wrote something meanwhile.
+    /// Deleted as far as everyone can see, but still to be checked for remaining group memberships and for messages
+    /// sent meanwhile.
     Leaving {
-        /// Whether the messages of its user go, too.
+        /// Whether the user's messages are erased too.
         erase: bool,
     },
 }
 
 impl Standing {
-    /// Whether there is such an account: it has not been deleted.
+    /// Whether the account exists, that is, has not been deleted.
     pub fn is_there(self) -> bool {
         matches!(self, Standing::Good | Standing::Disabled)
     }
 }
 
-/// Who may write to a user.
+/// A user's policy on who may write to them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum WhoMayWrite {
     /// Everybody who is not blocked.
@@ -64,10 +66,10 @@ pub enum WhoMayWrite {
     Nobody,
 }
 
-/// Who sees whether a user is there; who is blocked never does.
+/// A user's policy on who can see their presence. Blocked users never can.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum WhoSees {
-    /// Whoever may write to him.
+    /// Anyone who may write to the user.
     #[default]
     WhoMayWrite,
     /// Friends, whether or not they may write.
@@ -76,68 +78,68 @@ pub enum WhoSees {
     Nobody,
 }
 
-/// What a user tells of himself.
+/// A user's public profile.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Profile {
-    /// What he wants to be called. Not unique.
+    /// Display name. Not unique.
     pub nickname: String,
-    /// Where his picture is.
+    /// The location of their picture.
     pub avatar: String,
-    /// A few words.
+    /// A short description.
     pub bio: String,
-    /// Whatever an application wants to keep there.
+    /// Application-defined data.
     pub extra: String,
 }
 
 impl Profile {
-    /// Bytes of all of it.
+    /// Total size in bytes.
     pub fn len(&self) -> usize {
         self.nickname.len() + self.avatar.len() + self.bio.len() + self.extra.len()
     }
 
-    /// Whether it says nothing.
+    /// Whether all fields are empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 }
 
-/// What a user's home knows of somebody else.
+/// A user's data about one other user.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Contact {
     /// Whether they are friends; see [`Contact::friendship_at`].
     pub friendship: Friendship,
-    /// Whether that one may neither write nor ask for anything.
+    /// Whether the contact is blocked from sending messages and requests.
     pub is_blocked: bool,
-    /// What the user calls him.
+    /// The user's private alias for the contact.
     pub remark: String,
-    /// Whether he is one of those that matter most to the user.
+    /// Whether the user has starred the contact.
     pub is_starred: bool,
-    /// What the user sorts him under, ascending.
+    /// The user's tags for the contact, in ascending order.
     pub tags: Vec<String>,
-    /// What came with an open request.
+    /// The greeting of a pending request.
     pub greeting: String,
-    /// Since when the friendship is what it is, log time.
+    /// The log time at which `friendship` last changed.
     pub since: TimeMs,
     /// The entry that changed this last.
     pub changed_at: LogIndex,
 }
 
-/// Whether two are friends, as one of them sees it.
+/// The state of a friendship, as one of the two users sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Friendship {
-    /// They are not.
+    /// Not friends, and no request is pending.
     #[default]
     Nothing,
-    /// The user has asked.
+    /// This user has sent a request.
     Asked,
-    /// The other has asked.
+    /// The other user has sent a request.
     Invited,
-    /// They are.
+    /// Friends.
     Friends,
 }
 
 impl Friendship {
-    /// What it is to the other.
+    /// The same state from the other user's side.
     pub(super) fn seen_by_the_other(self) -> Friendship {
         match self {
             Friendship::Asked => Friendship::Invited,
@@ -148,44 +150,45 @@ impl Friendship {
 }
 
 impl Contact {
-    /// A request that nobody has answered is over after so long.
+    /// An unanswered request expires after this long.
     pub const REQUEST_MS: u64 = 30 * 24 * 3600 * 1000;
     /// Most tags of one contact.
     pub const TAGS_MAX: usize = 8;
-    /// Longest tag: a word or two. With all of them a contact takes as much again as with a name of his own.
+    /// Maximum tag length: a word or two. A full set of tags adds about as much to a contact as an alias does.
     pub const TAG_BYTES_MAX: usize = 32;
 
-    /// Whether somebody can be sorted under these: few, and ascending.
+    /// Whether this is a valid tag list: within the limit and strictly ascending.
     pub fn are_tags(tags: &[String]) -> bool {
         tags.len() <= Self::TAGS_MAX && tags.is_sorted_by(|one, next| one < next)
     }
 
-    /// Whether they are friends at this log time: a request may be over.
+    /// The friendship state at this log time, with expired requests treated as absent.
     pub fn friendship_at(&self, now: TimeMs) -> Friendship {
         let is_request = matches!(self.friendship, Friendship::Asked | Friendship::Invited);
         let is_over = is_request && now.0 > self.since.0.saturating_add(Contact::REQUEST_MS);
         if is_over { Friendship::Nothing } else { self.friendship }
     }
 
-    /// Whether there is nothing to say of him.
+    /// Whether the contact holds no information.
     pub fn is_blank(&self, now: TimeMs) -> bool {
         let is_marked = self.is_starred || !self.tags.is_empty() || !self.remark.is_empty();
         self.friendship_at(now) == Friendship::Nothing && !self.is_blocked && !is_marked
     }
 
-    /// He is no friend any more: the user calls him nothing, and sorts him nowhere.
+    /// Clears the alias, star and tags when the friendship ends.
     pub(super) fn forget_marks(&mut self) {
         (self.is_starred, self.remark, self.tags) = Default::default();
     }
 }
 
 impl Person {
-    /// Most contacts, whatever the configuration allows: a row of 1 MB that a Seal writes anew when one of them has changed.
+    /// Hard limit on contacts, whatever the configuration says. They form a 1 MB row, which a `Seal` rewrites when any
+    /// of them has changed.
     pub const CONTACTS_MAX: usize = 10_000;
-    /// Most requests of others that wait for an answer: strangers do not fill what is for friends.
+    /// Maximum pending incoming requests, so that strangers cannot use up the room for friends.
     pub const INVITED_MAX: usize = 1_000;
 
-    /// Whether somebody may write to this one.
+    /// Whether `peer` may write to this user.
     pub fn admits(&self, peer: UserId) -> bool {
         let may = match self.policy {
             WhoMayWrite::Everyone => true,
@@ -195,7 +198,7 @@ impl Person {
         may && self.is_there_for(peer)
     }
 
-    /// Whether somebody may see whether this one is there.
+    /// Whether `peer` may see this user's presence.
     pub fn is_seen_by(&self, peer: UserId) -> bool {
         match self.seen_by {
             WhoSees::WhoMayWrite => self.admits(peer),
@@ -204,7 +207,7 @@ impl Person {
         }
     }
 
-    /// Whether somebody is a friend of this one.
+    /// Whether `peer` is a friend of this user.
     pub fn is_friend(&self, peer: UserId) -> bool {
         self.contacts.get(&peer).is_some_and(|contact| contact.friendship == Friendship::Friends)
     }
@@ -213,12 +216,12 @@ impl Person {
         self.standing.is_there() && !self.contacts.get(&peer).is_some_and(|contact| contact.is_blocked)
     }
 
-    /// Whether somebody is a friend, or is to be one.
+    /// The friendship state with `peer`, including pending requests.
     pub fn friendship(&self, peer: UserId, now: TimeMs) -> Friendship {
         self.contacts.get(&peer).map_or(Friendship::Nothing, |contact| contact.friendship_at(now))
     }
 
-    /// Whether there is a place for what comes of it if somebody asks this one for friendship now.
+    /// Whether this user has room for the result of a friend request from `asker`.
     pub fn has_place_for(&self, asker: UserId, now: TimeMs) -> bool {
         match self.friendship(asker, now) {
             Friendship::Nothing => self.has_place(asker, Friendship::Invited, now),
@@ -227,7 +230,7 @@ impl Person {
         }
     }
 
-    /// Whether there is a place for this one to become a friend by, or to be asked by.
+    /// Whether this user has room for `peer` to enter the state `becomes`.
     pub(super) fn has_place(&self, peer: UserId, becomes: Friendship, now: TimeMs) -> bool {
         let is_full = || self.contacts.values().filter(|contact| !contact.is_blank(now)).count() >= Self::CONTACTS_MAX;
         let invited = |contact: &&Contact| contact.friendship_at(now) == Friendship::Invited;
@@ -237,7 +240,7 @@ impl Person {
             && !(becomes == Friendship::Invited && is_crowded())
     }
 
-    /// A contact that this entry changes; `None` if there is no place for another one.
+    /// Returns a contact for modification by entry `index`, creating it if necessary. `None` if the list is full.
     pub(super) fn change(&mut self, peer: UserId, now: TimeMs, index: LogIndex) -> Option<&mut Contact> {
         if self.contacts.len() >= Self::CONTACTS_MAX && !self.contacts.contains_key(&peer) {
             self.contacts.retain(|_, contact| !contact.is_blank(now));
@@ -251,14 +254,14 @@ impl Person {
         Some(contact)
     }
 
-    /// The same, all of it changed by one entry: of what comes from elsewhere.
+    /// Marks all contacts as changed by one entry. Used for imported data.
     pub fn as_of(mut self, index: LogIndex) -> Person {
         self.contacts.values_mut().for_each(|contact| contact.changed_at = index);
         self.forgotten = index;
         self
     }
 
-    /// What it holds in memory beside itself, about.
+    /// Approximate heap memory owned by this value, in bytes.
     pub fn heap_bytes(&self) -> usize {
         let contact = |contact: &Contact| {
             let tags = contact.tags.iter().map(|tag| size_of_val(tag) + tag.len()).sum::<usize>();
@@ -268,7 +271,7 @@ impl Person {
     }
 }
 
-/// Who has said nothing of himself.
+/// The defaults for an account that stores no `Person`.
 static PLAIN: Person = Person {
     standing: Standing::Good,
     policy: WhoMayWrite::Everyone,
@@ -280,12 +283,12 @@ static PLAIN: Person = Person {
 };
 
 impl UserRow {
-    /// The person behind it.
+    /// The account's `Person`, or the defaults.
     pub fn person(&self) -> &Person {
         self.person.as_deref().unwrap_or(&PLAIN)
     }
 
-    /// Whether there is such an account: it has not been deleted.
+    /// Whether the account exists, that is, has not been deleted.
     pub fn is_there(&self) -> bool {
         self.person().standing.is_there()
     }

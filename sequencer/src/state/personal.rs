@@ -1,8 +1,8 @@
-//! What a member keeps of a conversation for himself: pinned, muted, put away, out of lists, cleared, single records hidden; what he has begun to write
-//! there is in `draft.rs`.
+//! Per-user conversation settings: pinning, muting, archiving, hiding from lists, clearing history and hiding single
+//! records. Drafts are in `draft.rs`.
 //!
-//! What always holds: nobody else sees a difference, and no record is made; the member's row has changed, so that devices that were away
-//! hear of it when they attach, and those that are there are told as of a cursor.
+//! Invariants: no other user sees a difference, and no record is appended. The member's row is marked as changed, so
+//! offline devices learn of it when they attach. Connected devices are notified as for a cursor move.
 
 use std::sync::Arc;
 
@@ -11,24 +11,24 @@ use logstore::id::{ConversationId, Ordinal, SeqId, UserId};
 use super::{ConversationRow, MemberRow, ShardState};
 use crate::{Applied, CursorMoved, Kept, Marks, Outcome, Personal, PersonalChange, Refusal};
 
-/// What only the member himself sees.
+/// A member's own settings, which only they can see.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct PersonalRow {
-    /// How he keeps the conversation.
+    /// The pin, mute, archive and similar flags.
     pub marks: Marks,
-    /// Records that are not shown to him, ascending.
+    /// The records that they have hidden, in ascending order.
     pub hidden: Vec<SeqId>,
-    /// What he has begun to write in a group; never empty. Of a 1:1 see [`super::Upkeep::drafts`].
+    /// Their draft in a group, never an empty string. For a 1:1 see [`super::Upkeep::drafts`].
     pub draft: Option<Arc<str>>,
 }
 
 impl PersonalRow {
-    /// Most records that a member hides one by one: 8 KiB of a row. Whoever wants more gone clears the conversation.
+    /// Maximum individually hidden records, which take 8 KiB of a row. To hide more, a member clears the conversation.
     pub const HIDDEN_MAX: usize = 1000;
-    /// Longest draft: those of a page of conversations fit into one answer.
+    /// Maximum draft length, chosen so that the drafts of a page of conversations fit in one response.
     pub const DRAFT_BYTES_MAX: usize = 4096;
 
-    /// Whether it says what a member's row of version 2 has no place for.
+    /// Whether it has data that version 2 of a member's row cannot represent.
     pub(crate) fn has_parts(&self) -> bool {
         self.draft.is_some() || self.marks.hidden_below > Ordinal(0)
     }
@@ -63,7 +63,7 @@ impl ShardState {
         Ok(Outcome::Done)
     }
 
-    /// The rows of a conversation and of somebody who is or was in it: nobody else keeps anything of it.
+    /// The rows of a conversation and of a current or former member. Nobody else can have settings for it.
     pub(super) fn kept_by(
         &self,
         conversation: ConversationId,
@@ -77,7 +77,7 @@ impl ShardState {
 }
 
 impl MemberRow {
-    /// How the member keeps the conversation.
+    /// The member's own settings for the conversation.
     pub fn marks(&self) -> Marks {
         self.personal.as_ref().map_or(Marks::default(), |personal| personal.marks)
     }
@@ -92,7 +92,7 @@ impl MemberRow {
         Kept { marks: self.marks(), visible_from: self.visible_from, hidden: SeqId(0), draft }
     }
 
-    /// Countable messages as far as the member knows of them.
+    /// The latest ordinal that the member knows of.
     fn head_ordinal(&self, conversation: &ConversationRow) -> Ordinal {
         if self.is_active() { conversation.last_ordinal } else { self.left_at.0 }
     }
@@ -101,7 +101,7 @@ impl MemberRow {
         self.keep(|personal| personal.marks = marks);
     }
 
-    /// Gives the record that is hidden by it.
+    /// Hides a record and returns its seq_id.
     fn hide(&mut self, seq: SeqId, conversation: &ConversationRow) -> Result<SeqId, Refusal> {
         if seq > conversation.last_seq || !self.sees(seq) {
             return Err(Refusal::NoSuchRecord);
@@ -109,7 +109,8 @@ impl MemberRow {
         self.keep(|personal| personal.hide(seq)).map(|()| seq)
     }
 
-    /// Hides everything up to a record. The read cursor stays, for others see it; unread messages are counted from here on.
+    /// Hides everything up to a record. The read cursor does not move, because others can see it, but unread messages
+    /// are counted from here on.
     fn clear(&mut self, upto: SeqId, ordinal: Ordinal, conversation: &ConversationRow) -> Result<(), Refusal> {
         if upto > self.reach(conversation) {
             return Err(Refusal::CursorAhead);
@@ -125,7 +126,7 @@ impl MemberRow {
         Ok(())
     }
 
-    /// Changes what is kept; nothing is kept of what says nothing.
+    /// Changes the member's settings, and drops them if only defaults remain.
     pub(super) fn keep<T>(&mut self, change: impl FnOnce(&mut PersonalRow) -> T) -> T {
         let mut personal = self.personal.take().unwrap_or_default();
         let changed = change(Arc::make_mut(&mut personal));

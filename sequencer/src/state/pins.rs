@@ -1,7 +1,7 @@
-//! Messages that a group keeps in sight of its members.
+//! A group's pinned messages.
 //!
-//! What always holds: they ascend and are few; one that is recalled or trimmed is pinned no more from the same entry on, and the record of the
-//! recall says enough; who does not see a message pins nothing.
+//! Invariants: pins are few and in ascending order. A recalled or trimmed message is unpinned in the same entry, with
+//! no record besides that of the recall. A member cannot pin a message that they cannot see.
 
 use logstore::Lifetime;
 use logstore::id::{SeqId, TimeMs, UserId};
@@ -9,19 +9,19 @@ use logstore::id::{SeqId, TimeMs, UserId};
 use super::{ConversationRow, GroupSettings, ShardState};
 use crate::{GroupEdit, Refusal};
 
-/// A message that is kept in sight.
+/// A pinned message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Pin {
-    /// Its place.
+    /// Its seq_id.
     pub seq: SeqId,
-    /// Who has pinned it.
+    /// The user who pinned it.
     pub by: UserId,
-    /// The log's time then.
+    /// The log time at which it was pinned.
     pub since: TimeMs,
 }
 
 impl GroupSettings {
-    /// Most messages pinned at a time: more are not in sight.
+    /// Maximum pinned messages. More would no longer stand out.
     pub const PINS_MAX: usize = 50;
 }
 
@@ -52,7 +52,7 @@ impl ShardState {
         Ok(())
     }
 
-    /// The group's row, if there is such a record, and whoever edits the group sees it.
+    /// Returns the group's row if the record exists and the actor can see it.
     fn check_in_sight(&self, edit: &GroupEdit, seq: SeqId) -> Result<&ConversationRow, Refusal> {
         let row = self.conversation(edit.group).ok_or(Refusal::NoSuchConversation)?;
         let is_gone = row.upkeep.as_ref().is_some_and(|upkeep| upkeep.has_removed(seq));
@@ -62,12 +62,13 @@ impl ShardState {
 }
 
 impl ConversationRow {
-    /// Whether a pinned message has disappeared for sure: it was there before its pin, and of its own time nothing is known here.
+    /// Whether a pinned message has certainly expired. Its own time is not known here, so the time of the pin serves as
+    /// an upper bound.
     pub fn is_pin_over(&self, pin: &Pin, now: TimeMs) -> bool {
         Lifetime::is_over(self.lifetimes(), pin.seq, pin.since, now)
     }
 
-    /// What is gone is pinned no more.
+    /// Unpins removed messages.
     pub(super) fn unpin(&mut self, is_gone: impl Fn(SeqId) -> bool) {
         let Some(settings) = &self.settings else { return };
         if settings.pins.iter().any(|pin| is_gone(pin.seq)) {

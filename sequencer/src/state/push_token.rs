@@ -1,8 +1,11 @@
-//! Which push tokens wake whom.
+//! Push notification tokens and their users.
 //!
-//! A token is filed at two places: at its user's home, which tells by what to wake him, and at its own, which tells whose it is. What
-//! always holds: of two that have registered the same token the later one has it, and the other's home is told; a device has one token;
-//! each list is bounded. Whether the session of a device is over is looked at by whoever reads, so that no end of a session has to come by.
+//! A token is stored twice: on its user's home shard, which maps the user to their tokens, and on the token's own
+//! shard, which maps the token to its user.
+//!
+//! Invariants: if two users register the same token, the later one gets it and the other's home shard is notified. A
+//! device has one token, and each list is bounded. Readers check whether a device's session has ended, so ending a
+//! session need not update tokens.
 
 use logstore::id::{ConversationId, TimeMs, UserId};
 
@@ -10,30 +13,31 @@ use super::{ShardState, Standing, UserRow};
 use crate::command::{Token, TokenChange, TokenHeld, TokenOf};
 use crate::{Applied, Effect, Outcome, Refusal};
 
-/// A device that can be woken.
+/// A device registered for push notifications.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PushToken {
-    /// Whose it is.
+    /// Its user.
     pub user: UserId,
-    /// What wakes it.
+    /// Its token.
     pub token: Token,
-    /// Since when, by the log's time at the user's home.
+    /// The time of registration, in the log time of the user's home shard.
     pub since: TimeMs,
-    /// The session it is signed in by; 0: none. Told at the user's home only.
+    /// Its session, or 0 for none. Set only on the user's home shard.
     pub session: u64,
-    /// Stable per installation. Told at the user's home only.
+    /// A device id, stable per installation. Set only on the user's home shard.
     pub device: String,
 }
 
-/// The tokens filed at one place, the oldest first.
+/// The tokens stored under one key, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct PushTokensRow(pub Vec<PushToken>);
 
 impl PushTokensRow {
-    /// More phones than anybody carries: the oldest gives way. At a token's own place more than one are a rare chance.
+    /// Maximum tokens per row, which is more phones than anyone carries. The oldest is evicted. A token's own row holds
+    /// several only after a rare hash collision.
     pub const MAX: usize = 32;
 
-    /// Where a token is filed beside its user's home: the owner of this conversation id's bucket.
+    /// The key of a token's own row: a conversation id whose bucket determines its shard.
     pub fn place(token: &Token) -> ConversationId {
         let mut hash = xxhash_rust::xxh3::Xxh3::new();
         hash.update(token.provider.as_bytes());
@@ -42,14 +46,14 @@ impl PushTokensRow {
         ConversationId::group(hash.digest() & (ConversationId::ID_LIMIT - 1))
     }
 
-    /// Takes out those that `goes` says; gives them.
+    /// Removes and returns the tokens that match `goes`.
     fn take(&mut self, goes: impl Fn(&PushToken) -> bool) -> Vec<PushToken> {
         let (gone, kept) = std::mem::take(&mut self.0).into_iter().partition(goes);
         self.0 = kept;
         gone
     }
 
-    /// Adds the newest; gives those that have to go for it.
+    /// Adds a token, and returns those evicted to make room.
     fn add(&mut self, token: PushToken) -> Vec<PushToken> {
         let over = (self.0.len() + 1).saturating_sub(Self::MAX);
         let gone = self.0.drain(..over).collect();
@@ -59,7 +63,7 @@ impl PushTokensRow {
 }
 
 impl PushToken {
-    /// Whether its device is signed in still.
+    /// Whether its device is still signed in.
     pub fn is_awake(&self, user: &UserRow, now: TimeMs) -> bool {
         let is_open = || user.sessions.iter().any(|open| open.session == self.session && open.expires > now);
         user.person().standing == Standing::Good && (self.session == 0 || is_open())
@@ -105,7 +109,7 @@ impl ShardState {
         Ok(Outcome::Done)
     }
 
-    /// Somebody was signed out: these tokens of his are nobody's any more.
+    /// Drops the matching tokens of a user who was signed out.
     pub(super) fn drop_tokens(&mut self, user: UserId, goes: impl Fn(&PushToken) -> bool, out: &mut Applied) {
         let home = ConversationId::system(user);
         if self.tokens.get(&home).is_some_and(|row| row.0.iter().any(&goes)) {
@@ -114,7 +118,7 @@ impl ShardState {
         }
     }
 
-    /// Tells their places that these are nobody's.
+    /// Notifies each token's shard that it is no longer registered.
     fn free_tokens(&mut self, tokens: Vec<PushToken>, out: &mut Applied) {
         for PushToken { user, token, since, .. } in tokens {
             let place = PushTokensRow::place(&token);
@@ -122,7 +126,7 @@ impl ShardState {
         }
     }
 
-    /// At the token's place: somebody has registered it.
+    /// On the token's shard: a user has registered it.
     pub(super) fn token_claimed(&mut self, held: TokenHeld, out: &mut Applied) {
         let place = PushTokensRow::place(&held.token);
         let mut row = self.tokens.get(&place).cloned().unwrap_or_default();
@@ -142,7 +146,7 @@ impl ShardState {
         self.tokens.insert(place, row);
     }
 
-    /// At the token's place: who had it does not want to be woken by it any more.
+    /// On the token's shard: its holder has unregistered it.
     pub(super) fn token_freed(&mut self, held: &TokenHeld) {
         let is_it = |old: &PushToken| old.token == held.token && old.user == held.user && old.since <= held.since;
         if let Some(row) = self.tokens.get_mut(&PushTokensRow::place(&held.token)) {
@@ -150,7 +154,7 @@ impl ShardState {
         }
     }
 
-    /// At the home of who had it: somebody else has registered it.
+    /// On the previous holder's home shard: another user has registered the token.
     pub(super) fn token_taken(&mut self, held: &TokenHeld) {
         if let Some(row) = self.tokens.get_mut(&ConversationId::system(held.user)) {
             row.take(|old| old.token == held.token && old.since <= held.since);

@@ -1,7 +1,7 @@
-//! A state made of sealed rows: as it was right after a `Seal`, all of it in memory, or only what always is.
+//! Rebuilds the state as of a `Seal` from sealed rows, either entirely in memory or with only the always-resident rows.
 //!
-//! What always holds: the state that comes out, its dedup window restored and fed the rest of the log, is the state
-//! that has seen the whole log. Bytes are doubted: whatever they are, they give a state or an error.
+//! Invariants: once its dedup window is restored and the rest of the log is applied, the result equals a state that has
+//! seen the whole log. Input is untrusted: any bytes yield either a state or an error.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::{Facts, Figures, Followers, Key, OutboxHead, OutboxRow, ShardRow, Sha
 use crate::store::{Row, StateSource};
 use crate::{Effect, Error, Malformed, Result};
 
-/// Takes in sealed rows until they are a state.
+/// Collects sealed rows into a state.
 pub struct Rebuild {
     state: ShardState,
     shard_row: Option<ShardRow>,
@@ -25,7 +25,7 @@ pub struct Rebuild {
     figures: Option<Figures>,
     facts: Option<Facts>,
     followers: Option<Followers>,
-    /// Keys whose newest row is gone.
+    /// Keys whose newest version is a deletion.
     gone: HashSet<Key>,
 }
 
@@ -41,7 +41,7 @@ pub struct WindowPart {
 }
 
 impl Rebuild {
-    /// Nothing yet.
+    /// Starts a rebuild with no rows.
     pub fn new(shard: ShardId) -> Rebuild {
         Rebuild {
             state: ShardState::new(shard),
@@ -55,12 +55,12 @@ impl Rebuild {
         }
     }
 
-    /// Takes in a row of a delta; `None`: the row is gone. Deltas come newest first: an older row of a key that was seen
-    /// is passed over unread. Within a delta the order does not matter.
+    /// Adds a row of a delta, where `None` is a deletion. Deltas must come newest first, because an older row of a key
+    /// already seen is skipped without decoding. Within a delta, order does not matter.
     pub fn add(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<()> {
         let shard = self.state.shard();
         let decoded = Key::decode(key).map_err(|bad| bad_row(shard, hex(key), bad))?;
-        // Who is where is known from the members' rows.
+        // The membership index is rebuilt from the member rows.
         if decoded.is_note() || matches!(decoded, Key::Place(..)) || self.has_seen(&decoded) {
             return Ok(());
         }
@@ -73,7 +73,7 @@ impl Rebuild {
         Ok(())
     }
 
-    /// The state, if rows of every delta up to a Seal were taken in.
+    /// Returns the state. The rows of every delta up to a `Seal` must have been added.
     pub fn finish(mut self) -> Result<ShardState> {
         let (row, figures) = self.resident()?;
         let mut state = self.state;
@@ -81,7 +81,7 @@ impl Rebuild {
         for (conversation, user) in members {
             match figures {
                 Some(_) => state.index.lay_below(conversation, user),
-                // Sealed before there were places: they are in the delta of the next Seal.
+                // These rows were sealed before `Place` rows existed, so put those in the next `Seal`'s delta.
                 None => state.index.enter(conversation, user),
             }
         }
@@ -90,8 +90,9 @@ impl Rebuild {
         Ok(as_sealed(state, row))
     }
 
-    /// The state above sealed rows, if those that are always in memory were taken in: what is of the shard itself, and of its outboxes
-    /// and inboxes. `None` if the rows were sealed before who is where was: then all of them have to be taken in.
+    /// Returns a state that reads other rows from `below`. The always-resident rows must have been added: the shard's
+    /// own, its outboxes and its inboxes. `None` if the rows were sealed before `Place` rows existed, in which case all
+    /// rows must be added.
     pub fn finish_above(mut self, below: Arc<dyn StateSource>) -> Result<Option<ShardState>> {
         let (row, Some(figures)) = self.resident()? else { return Ok(None) };
         let mut state = self.state;
@@ -103,7 +104,7 @@ impl Rebuild {
         Ok(Some(as_sealed(state, row)))
     }
 
-    /// Checks and lays down what is always in memory; gives the shard's own row.
+    /// Validates and installs the always-resident rows. Returns the shard's own row and its counters.
     fn resident(&mut self) -> Result<(ShardRow, Option<Figures>)> {
         let shard = self.state.shard();
         let wrong = |what: String| Error::Rows { shard, what };
@@ -215,12 +216,12 @@ impl Rebuild {
     }
 }
 
-/// What follows from the shard's own row.
+/// Sets the state that derives from the shard's own row.
 fn as_sealed(mut state: ShardState, row: ShardRow) -> ShardState {
     state.applied = row.applied;
     state.dedup = Dedup::defined_by(row.floor, &row.window, row.applied);
     state.own = row.own;
-    // The rows speak of the Seal itself; at the end of its entry the window moved.
+    // The rows are as of the `Seal` itself, and the window advanced at the end of its entry.
     state.dedup.advance(state.own.time);
     state
 }
@@ -239,15 +240,16 @@ impl ShardState {
         rebuild.finish()
     }
 
-    /// The generations of the dedup window that have ended, oldest first: whose heads [`ShardState::restore_window`] needs.
+    /// The ended generations of the dedup window, oldest first. [`ShardState::restore_window`] needs the heads of their
+    /// records.
     pub fn window_parts(&self) -> Vec<WindowPart> {
         let part = |(generation, after, upto)| WindowPart { generation, after, upto };
         self.dedup.parts().map(part).collect()
     }
 
-    /// Fills the dedup window of a state that was made of rows. Heads come generation by generation, oldest first, in any
-    /// order within one, in as many calls as is convenient; those from before the window are passed over. All that are
-    /// within have to come before the first entry is applied, or this replica forgets what others know.
+    /// Fills the dedup window of a rebuilt state. Pass the heads generation by generation, oldest first, in any order
+    /// within a generation and in any number of calls. Those from before the window are skipped. All heads within it
+    /// must be passed before the first entry is applied, or this replica forgets ids that others know.
     pub fn restore_window<'a>(&mut self, heads: impl IntoIterator<Item = &'a RecordHead>) -> Result<()> {
         for head in heads {
             let RecordHead { conversation, seq, index, .. } = *head;
@@ -258,7 +260,7 @@ impl ShardState {
     }
 }
 
-/// The window's generations follow each other up to the one that the Seal ended.
+/// Checks that the window's generations are consecutive, and end with the one that the `Seal` ended.
 fn check_window(row: &ShardRow) -> std::result::Result<(), &'static str> {
     let follows = |pair: &[super::EndedGeneration]| {
         let [one, next] = pair else { return true };

@@ -1,13 +1,13 @@
-//! What a user's home knows of the user's relation to somebody else.
+//! A user's relation to the other participant of a 1:1, stored on the user's home shard.
 
 /// A user's side of a 1:1, at the user's home.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RelationRow {
-    /// What is known of the other.
+    /// Whether the peer is known to exist.
     pub peer: Peer,
 }
 
-/// What a home knows of a peer.
+/// A home shard's knowledge of whether a peer exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Peer {
     /// The peer's home has been asked and has not answered.

@@ -1,8 +1,12 @@
-//! Retention, recall, erasure: what takes bodies or whole records out of the log again.
+//! Retention, recall and erasure: the commands that remove bodies or whole records.
 //!
-//! What always holds: a place stays, whatever goes; what a command states of old records its proposer has read in the log, where they
-//! never change, so that apply needs no file; nothing depends on a clock, only on commands. A recall is a record like any other: the
-//! receivers of the message learn of it in order.
+//! Invariants:
+//!
+//! - A seq_id stays used, whatever is removed.
+//! - The proposer reads a command's details of old records from the log, where they never change, so apply needs no
+//!   file.
+//! - Nothing depends on a clock, only on commands.
+//! - A recall is an ordinary record, so the message's recipients learn of it in order.
 
 use std::sync::Arc;
 
@@ -18,7 +22,7 @@ use super::{ConversationRow, Erasure, Floor, MessageKey, Recalled, Role, ShardSt
 use crate::codec;
 use crate::{Applied, Outcome, Recall, Refusal, Retention};
 
-/// What trims have removed of a shard, by the log's time: what the retention job measures its daily limit by.
+/// Counts of a shard's trimmed messages, by log time. The retention job uses them for its daily limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Trimmed {
     /// Days since the epoch at the last trim.
@@ -47,21 +51,21 @@ impl Trimmed {
     }
 }
 
-/// The body of a recall record: what was recalled.
+/// The body of a recall record, which identifies the recalled message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecallBody {
-    /// The message's place.
+    /// The message's seq_id.
     pub seq: SeqId,
     /// Its ordinal.
     pub ordinal: Ordinal,
-    /// Who sent it.
+    /// Its sender.
     pub sender: UserId,
     /// Whether an operator recalled it; else the record's sender did.
     pub by_operator: bool,
 }
 
 impl RecallBody {
-    /// The bytes drawn in `docs/format.md`.
+    /// Encodes the body as described in `docs/format.md`.
     pub fn encode(&self) -> Bytes {
         codec::put_recall_body(self)
     }
@@ -133,8 +137,8 @@ impl ShardState {
         Outcome::Sent(stored)
     }
 
-    /// Who sent a message may recall it while still a member, and a group's owner and admins any message in it; an operator does it in the
-    /// sender's name. Gives the role by which it is done; `None`: an operator does it.
+    /// Checks permissions. A sender may recall their message while still a member, and a group's owner and admins may
+    /// recall any. An operator acts in the sender's name. Returns the actor's role, or `None` for an operator.
     fn authorise_recall(&self, recall: &Recall) -> Result<Option<Role>, Refusal> {
         let may_have_sent = match recall.conversation.name() {
             Some(ConversationName::Direct(low, high)) => recall.sender == low || recall.sender == high,
@@ -161,7 +165,7 @@ impl ShardState {
         self.own.erasures.begin(Erasure { user, upto: index, asked }).map(|()| Outcome::Done)
     }
 
-    /// What files are to follow is worth a Seal, however little it weighs.
+    /// Makes the generation worth sealing, however small it is, because this change has to reach the files.
     pub(super) fn note_for_files(&mut self) {
         self.unsealed_bytes += RECORD_HEAD_BYTES;
     }
@@ -192,7 +196,7 @@ impl ShardState {
 }
 
 impl ConversationRow {
-    /// What was trimmed of it.
+    /// Its trim point.
     pub fn floor(&self) -> Floor {
         self.upkeep.as_ref().map_or(Floor::default(), |upkeep| upkeep.floor)
     }
@@ -203,7 +207,7 @@ impl ConversationRow {
     }
 }
 
-/// Whether there is nothing left to recall; an error if there was nothing ever.
+/// Whether the message is already removed. Fails if it never existed.
 fn is_removed(recall: &Recall, row: &ConversationRow) -> Result<bool, Refusal> {
     let (seq, ordinal) = (recall.seq, recall.ordinal);
     let is_there = seq.0 > 0 && seq <= row.last_seq && ordinal.0 > 0 && ordinal <= row.last_ordinal;
@@ -213,7 +217,7 @@ fn is_removed(recall: &Recall, row: &ConversationRow) -> Result<bool, Refusal> {
     Ok(row.upkeep.as_ref().is_some_and(|upkeep| upkeep.has_removed(seq)))
 }
 
-/// What a retry is compared by.
+/// The hash that a retry must match.
 pub(super) fn hash_of_recall(recall: &Recall) -> BodyHash {
     BodyHash(xxh3_64_with_seed(&recall.seq.0.to_le_bytes(), u64::from(RecordKind::RECALL.0)))
 }

@@ -1,7 +1,7 @@
-//! Sending a message: the path that has to be short.
+//! Applies a send. This is the hot path.
 //!
-//! What always holds: dedup comes before authorisation, so that a kicked sender's retry is still told where its
-//! message is; only a message that passes every check takes a seq_id.
+//! Invariants: deduplication comes before authorization, so a retry from a sender who has since been removed still gets
+//! its message's seq_id. Only a message that passes every check uses a seq_id.
 
 use logstore::id::{ConversationId, ConversationName, TimeMs, UserId};
 
@@ -12,7 +12,7 @@ use super::{ConversationRow, MemberRow, MessageKey, ShardState};
 use crate::codec::SendView;
 use crate::{Applied, Outcome, Refusal};
 
-/// What an unsealed record costs beside its body.
+/// The bytes charged for an unsealed record, in addition to its body.
 pub(super) const RECORD_HEAD_BYTES: u64 = 72;
 
 impl ShardState {
@@ -41,7 +41,8 @@ impl ShardState {
                 Err(Refusal::IdempotencyConflict)
             };
         }
-        // Only now: a message that is refused on its way here comes as something that does not count, and may be there already.
+        // Checked after dedup: a message refused on its way here arrives with a non-countable kind, and may already be
+        // stored.
         if !send.kind().is_countable() {
             return Err(Refusal::Malformed);
         }
@@ -85,12 +86,13 @@ impl ShardState {
     }
 }
 
-/// What names the message once.
+/// A send's idempotency key.
 pub(super) fn message_key(send: &SendView<'_>) -> MessageKey {
     MessageKey { conversation: send.conversation(), sender: send.sender(), id: send.client_msg_id() }
 }
 
-/// Whether the sender may append here. A 1:1 says so in its own row; a group in the member's, and in its settings if it has any.
+/// Checks that the sender may append here. A 1:1 has the permissions in its own row. A group has them in the member's
+/// row, and in its settings if it has any.
 pub(super) fn authorise<'a>(
     conversation: ConversationId,
     sender: UserId,

@@ -1,7 +1,7 @@
-//! What a group says beside its name and its members.
+//! Group settings: everything about a group besides its name and members.
 //!
-//! What always holds: a group that says nothing has none of this, so that a message to it costs one look at an `Option`; lists ascend by
-//! user and are bounded; whether somebody is muted is a question of the log's time.
+//! Invariants: a group with default settings stores none, so a send to it only checks an `Option`. Lists of users are
+//! bounded and in ascending user order. Mutes are evaluated against log time.
 
 use std::sync::Arc;
 
@@ -10,79 +10,79 @@ use logstore::id::{SeqId, TimeMs, UserId};
 use super::{ConversationRow, JoinLink, MEMBERS_MAX, Pin, Role};
 use crate::{Joining, Refusal};
 
-/// What a group says of itself.
+/// A group's settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct GroupSettings {
-    /// Names a picture, as the application understands it.
+    /// A reference to a picture, interpreted by the application.
     pub avatar: String,
-    /// What it is about.
+    /// Its description.
     pub description: String,
-    /// What is announced; empty: nothing.
+    /// The current announcement. Empty if there is none.
     pub announcement: String,
-    /// Who may join without having been added.
+    /// The join policy for users whom nobody has added.
     pub joining: Joining,
-    /// Whether who joins sees what was before.
+    /// Whether new members see earlier messages.
     pub shows_history: bool,
     /// Whether only owner and admins write.
     pub admins_post: bool,
-    /// Whether nobody writes or joins any more.
+    /// Whether the group is dissolved, so that nobody can write or join.
     pub is_dissolved: bool,
-    /// Most members; 0: as many as the cluster allows.
+    /// Member limit. 0 means the cluster's limit.
     pub members_max: u32,
-    /// Members write once in so many seconds; 0: as often as they like. Owner and admins always do.
+    /// Slow mode: minimum seconds between a member's messages. 0 turns it off. The owner and admins are exempt.
     pub slow_seconds: u32,
     /// Whether members who may write pin messages, too.
     pub members_pin: bool,
-    /// Messages that are kept in sight.
+    /// Pinned messages.
     pub pins: Vec<Pin>,
-    /// By which users join.
+    /// Invite links.
     pub links: Vec<JoinLink>,
-    /// The record by which `announcement` was announced; 0: by none that is known, or nothing is.
+    /// The record that set `announcement`. 0 if there is no announcement, or its record is unknown.
     pub announced: SeqId,
-    /// So many members have confirmed it.
+    /// The number of members who have confirmed it.
     pub confirmed: u32,
     /// Only owner and admins write before this time.
     pub muted_until: TimeMs,
-    /// Members who may not write for a time.
+    /// Individually muted members.
     pub silenced: Vec<Silenced>,
-    /// Who may join, or asks to.
+    /// Pending invitations and join requests.
     pub pending: Vec<Pending>,
 }
 
-/// A member who may not write before a time.
+/// A muted member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Silenced {
-    /// Who. Leaving the group and coming back changes nothing.
+    /// The member. Leaving and rejoining does not end the mute.
     pub user: UserId,
-    /// By the log's time.
+    /// End of the mute, in log time.
     pub until: TimeMs,
 }
 
-/// Somebody who is invited, or asks to be let in.
+/// A pending invitation or join request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Pending {
-    /// Who.
+    /// The user who would join.
     pub user: UserId,
-    /// Who invited; the user himself: he asks.
+    /// The inviter, or the user themselves for a join request.
     pub by: UserId,
-    /// The log's time then.
+    /// Its creation time, in log time.
     pub since: TimeMs,
 }
 
 impl Pending {
-    /// Whether he may join as soon as he likes.
+    /// Whether this is an invitation, so that the user can join at any time.
     pub fn is_invited(&self) -> bool {
         self.by != self.user
     }
 }
 
 impl GroupSettings {
-    /// Most members silenced at a time, 8 KiB of a row; a group that needs more lets only admins write.
+    /// Maximum muted members, which take 8 KiB of a row. A group that needs more can let only admins post.
     pub const SILENCED_MAX: usize = 512;
-    /// Most invitations and requests that wait, 24 KiB of a row; beyond it somebody has to decide first.
+    /// Maximum pending invitations and requests, which take 24 KiB of a row. At the limit, some must be resolved first.
     pub const PENDING_MAX: usize = 1024;
 
-    /// Until when a user may not write, be it with all others; in the past: he may.
+    /// The end of a user's mute, whether individual or group-wide. A time in the past means that they are not muted.
     pub fn muted_until(&self, user: UserId) -> TimeMs {
         let own = self.silenced.binary_search_by_key(&user, |silenced| silenced.user);
         own.map_or(TimeMs(0), |at| self.silenced[at].until).max(self.muted_until)
@@ -93,17 +93,17 @@ impl GroupSettings {
         self.pending.binary_search_by_key(&user, |pending| pending.user).ok().map(|at| &self.pending[at])
     }
 
-    /// Whether a user may join by himself.
+    /// Whether a user may join without approval.
     pub fn lets_in(&self, user: UserId) -> bool {
         self.joining == Joining::Open || self.pending(user).is_some_and(Pending::is_invited)
     }
 
-    /// Whether nothing is said here.
+    /// Whether all settings have their default values.
     pub fn is_empty(&self) -> bool {
         *self == GroupSettings::default()
     }
 
-    /// Whether it says something, and its lists are as they have to be.
+    /// Whether the settings are valid for storing: not all defaults, and with sorted, bounded lists.
     pub fn is_sound(&self) -> bool {
         let silenced = self.silenced.windows(2).all(|pair| pair[0].user < pair[1].user);
         let pending = self.pending.windows(2).all(|pair| pair[0].user < pair[1].user);
@@ -115,7 +115,7 @@ impl GroupSettings {
         silenced && pending && pins && links && confirmed && fits && !self.is_empty()
     }
 
-    /// What it holds in memory beside itself.
+    /// Heap memory owned by this value, in bytes.
     pub(crate) fn heap_bytes(&self) -> usize {
         let texts = self.avatar.len() + self.description.len() + self.announcement.len();
         let people = size_of_val(&self.silenced[..]) + size_of_val(&self.pending[..]);
@@ -138,7 +138,7 @@ impl GroupSettings {
         }
     }
 
-    /// Silences a member; until a time that is over: he may write again. What is over of others goes, too.
+    /// Mutes a member, or unmutes them if `until` is in the past. Also drops other mutes that have expired.
     pub(super) fn silence(&mut self, user: UserId, until: TimeMs, now: TimeMs) -> Result<(), Refusal> {
         self.silenced.retain(|silenced| silenced.user != user && now < silenced.until);
         if until <= now {
@@ -165,12 +165,12 @@ impl GroupSettings {
 }
 
 impl ConversationRow {
-    /// What says nothing is not there.
+    /// Stores the settings, or none if they are all defaults.
     pub(super) fn set_settings(&mut self, settings: GroupSettings) {
         self.settings = (!settings.is_empty()).then(|| Arc::new(settings));
     }
 
-    /// Nothing is pending of those who have joined.
+    /// Removes the pending invitations and requests of users who have joined.
     pub(super) fn let_in(&mut self, joined: &[UserId]) {
         let Some(settings) = &self.settings else { return };
         if joined.iter().any(|user| settings.pending(*user).is_some()) {

@@ -1,4 +1,4 @@
-//! What a shard knows of itself at a `Seal`, beside its tables: its own row, and what defines its dedup window.
+//! A shard's non-table state at a `Seal`: its own row and the bounds of its dedup window.
 
 use logstore::id::{LogIndex, TimeMs};
 
@@ -7,11 +7,11 @@ use super::OwnRow;
 /// The sealed row of a shard itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShardRow {
-    /// The entry of the Seal: all of it, and nothing after it, is in the rows.
+    /// The entry of the `Seal`. The sealed rows include all of that entry and nothing after it.
     pub applied: LogIndex,
     /// The generation that the Seal ended.
     pub generation: u64,
-    /// Buckets, time, numbers.
+    /// Buckets, log time and id counters.
     pub own: OwnRow,
     /// The log time of the last entry before the dedup window; `None` if the window reaches back to the beginning.
     pub floor: Option<TimeMs>,
@@ -19,7 +19,7 @@ pub struct ShardRow {
     pub window: Vec<EndedGeneration>,
 }
 
-/// What is counted over all rows of a shard, so that nobody has to walk them.
+/// Counters over all rows of a shard, kept to avoid scanning them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Figures {
     /// Conversations with a row.

@@ -1,7 +1,7 @@
-//! A user's own system log: what others want of him, and what he has changed himself, for all his devices.
+//! A user's system log: notifications from other users and of the user's own changes, for all their devices.
 //!
-//! What always holds: only apply writes there, by [`ShardState::tell`]; the log exists from its first record on; each body says by
-//! itself who sent the record and under which id, for it may come of an effect, whose command names neither.
+//! Invariants: only apply writes to it, through [`ShardState::tell`]. The log is created with its first record. Each
+//! body includes the record's sender and id, because it may come from an effect, whose command has neither.
 
 use bytes::Bytes;
 use logstore::RecordKind;
@@ -12,34 +12,34 @@ use super::{ConversationRow, DirectRow, Friendship, MemberRow, MessageKey, Perso
 use crate::codec;
 use crate::{Applied, Outcome, Refusal, Send, Stored};
 
-/// What a record of a system log is about.
+/// The kind of a system log record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum News {
-    /// Somebody asks for friendship.
+    /// A friend request was sent.
     Asked,
-    /// They are friends now.
+    /// A friend request was accepted.
     Accepted,
-    /// They are not to be.
+    /// A friend request was rejected.
     Rejected,
-    /// A request was taken back.
+    /// A friend request was withdrawn.
     Withdrawn,
-    /// They are friends no more.
+    /// A friendship was ended.
     Ended,
-    /// Something of the account has changed, or of what the user makes of somebody: for his other devices.
+    /// The user's account or one of their contacts has changed. Meant for their other devices.
     Changed,
-    /// What an application has defined.
+    /// An application-defined signal.
     Custom,
-    /// He may join a group.
+    /// The user was invited to a group.
     InvitedToGroup,
-    /// Somebody asks to join a group that he owns or administers.
+    /// Someone asks to join a group that the user owns or administers.
     AskedToJoin,
-    /// A group that he has asked does not let him in.
+    /// The user's request to join a group was refused.
     NotLetIn,
-    /// Somebody whom he has invited to a group is in it now.
+    /// Someone whom the user invited has joined the group.
     InvitationAccepted,
-    /// Somebody whom he has invited to a group does not want to join.
+    /// Someone whom the user invited has declined.
     InvitationDeclined,
-    /// A group that he has asked has let him in.
+    /// The user's request to join a group was accepted.
     LetIn,
 }
 
@@ -71,7 +71,8 @@ impl News {
         News::ALL.into_iter().find(|news| news.number() == number)
     }
 
-    /// What wants to be looked at counts as unread, until it is read; the rest only says what is so.
+    /// The record kind. Signals that need attention count as unread until they are read; the others are only
+    /// informational.
     fn kind(self) -> RecordKind {
         match self {
             News::Withdrawn | News::Ended | News::Changed => RecordKind::NOTE,
@@ -79,7 +80,7 @@ impl News {
         }
     }
 
-    /// Whether anybody can have a user told this as often as he likes: he asks, takes it back, and asks again.
+    /// Whether anyone can trigger this as often as they like, by requesting, withdrawing and requesting again.
     fn comes_unasked(self) -> bool {
         matches!(self, News::Asked | News::Withdrawn | News::InvitedToGroup | News::AskedToJoin)
     }
@@ -88,22 +89,22 @@ impl News {
 /// The body of a record of a system log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignalBody {
-    /// What it is about.
+    /// The kind of notification.
     pub news: News,
-    /// Who has done it; the user himself for what he did on another device.
+    /// The acting user. It is the recipient for their own action on another device.
     pub from: UserId,
     /// The record's id.
     pub id: ClientMsgId,
-    /// The other one, where it is about two; 0: nobody.
+    /// The other user concerned, or 0 for none.
     pub about: UserId,
-    /// What came with a request, or what an application calls it.
+    /// The text sent with a request, or an application's name for its signal.
     pub text: String,
-    /// An application's own, or the id of a group.
+    /// An application's payload, or the id of a group.
     pub content: Bytes,
 }
 
 impl SignalBody {
-    /// The bytes drawn in `docs/format.md`.
+    /// Encodes the body as described in `docs/format.md`.
     pub fn encode(&self) -> Bytes {
         codec::put_signal(self)
     }
@@ -113,20 +114,22 @@ impl SignalBody {
         codec::read_signal(bytes).ok()
     }
 
-    /// What of a record's head is in its body: kind, sender, id, hash.
+    /// The record head fields that derive from the body: kind, sender, id and hash.
     pub(crate) fn head(&self, bytes: &[u8]) -> (RecordKind, UserId, ClientMsgId, BodyHash) {
         let kind = self.news.kind();
         (kind, self.from, self.id, Send::hash_of(kind, bytes))
     }
 }
 
-/// Signals that a user has not looked at: beyond it strangers tell him nothing more, be it by their applications or by what they ask for.
+/// Limit on a user's unread signals. At the limit, strangers can send them no more, whether through applications or
+/// requests.
 pub const UNREAD_SIGNALS_MAX: u64 = 10_000;
-/// The same for applications of friends and his own: what strangers send, ask for and invite to keeps neither from being heard.
+/// The higher limit for application signals from friends and from the user, so that strangers' signals, requests and
+/// invitations cannot crowd them out.
 pub const UNREAD_SIGNALS_FOR_FRIENDS_MAX: u64 = 20_000;
 
 impl ShardState {
-    /// An application's signal: whoever may write to a user may send him one.
+    /// Appends an application-defined signal. Anyone who may write to a user may send one.
     pub(super) fn signal(
         &mut self,
         to: UserId,
@@ -149,7 +152,7 @@ impl ShardState {
             let same = body.head(&body.encode()).3 == hash;
             return if same { Ok(Outcome::Sent(stored)) } else { Err(Refusal::IdempotencyConflict) };
         }
-        // Nobody looks for older ids in files: a signal is for now.
+        // Older ids are not looked up in files, because a signal is only meant for the present.
         self.dedup.admit(request, self.own.time, 0).map_err(|refusal| match refusal {
             Refusal::Retry => Refusal::Expired,
             other => other,
@@ -168,7 +171,7 @@ impl ShardState {
         row.map_or(0, |row| row.last_ordinal.0.saturating_sub(read))
     }
 
-    /// Tells a user what has happened, who did it, and to whom.
+    /// Notifies a user of an event, with the acting user and the other user concerned.
     pub(super) fn tell(
         &mut self,
         user: UserId,
@@ -181,8 +184,9 @@ impl ShardState {
         self.append_news(user, &body, out);
     }
 
-    /// Tells a user what somebody does who invites him to a group, asks him to be let in, or answers him. Only who may write to him
-    /// invites him; the others speak of what he has begun himself, and only of who is blocked he does not hear it.
+    /// Notifies a user of a group invitation, a join request, or a response to one. An invitation is shown only if the
+    /// inviter may write to the user. The others concern something that the user started, and are suppressed only for
+    /// blocked senders.
     pub(super) fn tell_of_group(
         &mut self,
         news: News,
@@ -202,14 +206,15 @@ impl ShardState {
         }
     }
 
-    /// Nothing is refused for what is left out here: who asks is in the user's list of friends or in the group's, with or without a record.
+    /// Appends a notification, unless it is unsolicited and the unread limit is reached. Omitting it refuses nothing:
+    /// the request is still in the user's contacts or the group's list.
     fn append_news(&mut self, user: UserId, signal: &SignalBody, out: &mut Applied) {
         if !signal.news.comes_unasked() || self.unread_signals(user) < UNREAD_SIGNALS_MAX {
             self.append_signal(user, signal, out);
         }
     }
 
-    /// The id of the next record that tells something: of version 8, so that no client's id is like it.
+    /// Generates the id of the next notification record. It is a version 8 UUID, so it cannot equal a client's id.
     fn id_of_next(&self, out: &Applied) -> ClientMsgId {
         let place = (out.index.0 << 16 | out.records.len() as u64 & 0xffff) & (ConversationId::ID_LIMIT - 1);
         ClientMsgId(u128::from(self.own.time.0) << 80 | 8 << 76 | 2 << 62 | u128::from(place))
@@ -218,7 +223,7 @@ impl ShardState {
     fn append_signal(&mut self, user: UserId, signal: &SignalBody, out: &mut Applied) -> Stored {
         let log = ConversationId::system(user);
         if self.conversation(log).is_none() {
-            // It is there, and nobody is let write to it.
+            // The log exists, but nobody is allowed to write to it.
             let direct = Some(DirectRow { heard: 3, exists: 3, ..DirectRow::default() });
             self.conversations.insert(log, ConversationRow { direct, ..empty_direct(out) });
             self.figures.conversations += 1;

@@ -1,12 +1,13 @@
-//! What a shard has begun that takes many commands, and may be left half done by the node that sees to it.
+//! Multi-command operations in progress on a shard, which the node driving them may leave half done.
 //!
-//! What always holds: the entry that begins it lists it, under the conversation that it concerns; it stays listed until an entry says that it is
-//! done, so that whoever looks after the shard next can go on with it; conversations ascend, each once.
+//! Invariants: the entry that starts an operation lists it under the conversation concerned. It stays listed until an
+//! entry marks it as done, so the next node responsible for the shard can resume it. The list is in ascending
+//! conversation order, without duplicates.
 //!
-//! | listed | still to do |
+//! | listed | remaining work |
 //! |---|---|
-//! | a group | it is dissolved, and has members |
-//! | a user's system log | not all of his 1:1s have been told anew who may write there |
+//! | a group | it is dissolved but still has members |
+//! | a user's system log | not all of the user's 1:1s have received the new write permissions |
 
 use std::sync::Arc;
 
@@ -14,24 +15,24 @@ use logstore::id::{ConversationId, LogIndex};
 
 use crate::Refusal;
 
-/// Something that was begun.
+/// An operation in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Begun {
-    /// What it concerns.
+    /// The conversation concerned.
     pub of: ConversationId,
-    /// The last entry that has begun it.
+    /// The last entry that started it.
     pub at: LogIndex,
 }
 
-/// All of it in one shard.
+/// All operations in progress on one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Unfinished(Arc<Vec<Begun>>);
 
 impl Unfinished {
-    /// Most at once: 24 KiB of the shard's row. Each is done within seconds as a rule.
+    /// Maximum concurrent operations, which take 24 KiB of the shard's row. Each usually finishes within seconds.
     pub const MAX: usize = 1024;
 
-    /// What this list says, if it could be one.
+    /// Wraps a list. `None` if it is unsorted or too long.
     pub fn of(list: Vec<Begun>) -> Option<Unfinished> {
         let ascends = list.windows(2).all(|pair| pair[0].of < pair[1].of);
         (ascends && list.len() <= Unfinished::MAX).then(|| Unfinished(Arc::new(list)))
@@ -42,12 +43,12 @@ impl Unfinished {
         &self.0
     }
 
-    /// The entry that has begun what is still to do of a conversation.
+    /// The entry that started a conversation's unfinished operation, if there is one.
     pub fn begun_at(&self, of: ConversationId) -> Option<LogIndex> {
         self.find(of).ok().map(|place| self.0[place].at)
     }
 
-    /// Whether there is a place for one more. Who is refused tries again when others are done.
+    /// Checks that there is room for this operation. A refused caller retries once others have finished.
     pub(super) fn check_room(&self, of: ConversationId) -> Result<(), Refusal> {
         let has_room = self.0.len() < Unfinished::MAX || self.find(of).is_ok();
         has_room.then_some(()).ok_or(Refusal::LimitReached)
@@ -63,7 +64,7 @@ impl Unfinished {
         }
     }
 
-    /// What was begun up to an entry is done. What was begun again since is not.
+    /// Marks an operation as done, unless it was started again after entry `upto`.
     pub(super) fn end(&mut self, of: ConversationId, upto: LogIndex) {
         if let Ok(place) = self.find(of)
             && self.0[place].at <= upto

@@ -1,8 +1,8 @@
-//! What only few conversations have: something was removed of them or has been changed, they keep their records for a time of their own, their
-//! messages disappear, or somebody has begun to write there.
+//! Optional conversation state that few conversations need: trims, recalls, edited messages, retention, message
+//! lifetimes, import progress and 1:1 drafts.
 //!
-//! What always holds: seq_ids and ordinals never change; recalled messages ascend and lie above the floor; a reader who looks here sees a
-//! removal at once, whenever files follow.
+//! Invariants: seq_ids and ordinals never change. Recalled messages are in ascending order and above the trim point
+//! (the "floor"). A reader who checks here sees a removal at once, however late the files follow.
 
 use std::sync::Arc;
 
@@ -12,39 +12,41 @@ use logstore::id::{LogIndex, Ordinal, SeqId, TimeMs, UserId};
 use super::DirectRow;
 use crate::{ImportId, Retention};
 
-/// Of a conversation of which there is more to say than where it ends.
+/// A conversation's optional state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Upkeep {
-    /// Where it begins.
+    /// Its trim point.
     pub floor: Floor,
     /// Messages above the floor whose bodies are gone, ascending.
     pub recalled: Vec<Recalled>,
-    /// How long it keeps its records; `None`: as the configuration says.
+    /// Its retention policy. `None` selects the cluster's default.
     pub retention: Option<Retention>,
-    /// The import that it is of, under way or over.
+    /// The import that created it, whether in progress or finished.
     pub import: Option<Importing>,
-    /// The first and the last message of which something has become, be it an edit or a reaction.
+    /// The first and last messages that have an edit or reaction.
     pub changed: Option<(SeqId, SeqId)>,
-    /// How long messages last, from which records on; they ascend. None: for ever.
+    /// Message lifetimes, in ascending order of the first record that each applies to. Empty if messages never expire.
     pub lifetimes: Vec<Lifetime>,
-    /// What the two of a 1:1 have begun to write, ascending by user; never empty texts. Members of a group have theirs in their own rows.
+    /// The drafts of a 1:1's two users, in ascending user order and never empty strings. Group members' drafts are in
+    /// their own rows.
     pub drafts: Vec<(UserId, Arc<str>)>,
 }
 
-/// How far the import of a conversation is.
+/// The progress of a conversation's import.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Importing {
-    /// Which import.
+    /// The import's id.
     pub import: ImportId,
     /// The entry that began or ended it.
     pub at: LogIndex,
-    /// Whether all of it is there; until then nobody sees it.
+    /// Whether the import is complete. Until then, the conversation is hidden.
     pub is_over: bool,
-    /// Of a 1:1 that is being imported: what its homes have said, which is what is left if the import is given up.
+    /// For a 1:1 being imported, the permissions that its home shards have reported. They remain if the import is
+    /// aborted.
     pub before: Option<DirectRow>,
 }
 
-/// What is below it has been trimmed.
+/// A conversation's trim point. Records below it have been removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Floor {
     /// The first record that is left; 0 if none was trimmed.
@@ -57,25 +59,27 @@ pub struct Floor {
     pub trimmed_at: LogIndex,
 }
 
-/// A message whose body is gone.
+/// A recalled message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Recalled {
-    /// Its place.
+    /// Its seq_id.
     pub seq: SeqId,
     /// Its ordinal.
     pub ordinal: Ordinal,
-    /// Who sent it.
+    /// Its sender.
     pub sender: UserId,
     /// The entry that recalled it.
     pub recalled_at: LogIndex,
 }
 
 impl Upkeep {
-    /// Most messages of one conversation recalled above its floor: 128 KiB of a row. Beyond it recalls are refused until it is trimmed.
+    /// Maximum recalled messages above a conversation's trim point, which take 128 KiB of a row. At the limit, recalls
+    /// are refused until it is trimmed.
     pub const RECALLED_MAX: usize = 4096;
-    /// As far as members fill it who recall their own; the rest is for who administers a group, and for operators.
+    /// The part of that limit available to members who recall their own messages. The rest is reserved for group admins
+    /// and operators.
     pub const RECALLED_BY_MEMBERS_MAX: usize = Self::RECALLED_MAX / 4 * 3;
-    /// Of these as many as one member may have recalled: nobody ends recall for the others.
+    /// The limit per member, so that one user cannot use up recall for the others.
     pub const RECALLED_OF_ONE_MAX: usize = Self::RECALLED_MAX / 4;
 
     /// Whether a record's body is gone, be it recalled or trimmed.
@@ -83,14 +87,14 @@ impl Upkeep {
         seq < self.floor.before || self.is_recalled(seq)
     }
 
-    /// How many of the messages with an ordinal in `(above, upto]` were recalled that others than `user` had sent.
+    /// The number of recalled messages with an ordinal in `(above, upto]` that were not sent by `user`.
     pub fn recalled_of_others(&self, user: UserId, above: Ordinal, upto: Ordinal) -> u64 {
         let from = self.recalled.partition_point(|each| each.ordinal <= above);
         let within = self.recalled[from..].iter().take_while(|each| each.ordinal <= upto);
         within.filter(|each| each.sender != user).count() as u64
     }
 
-    /// Whether nothing is said here.
+    /// Whether all fields have their default values.
     pub fn is_empty(&self) -> bool {
         *self == Upkeep::default()
     }
@@ -99,7 +103,7 @@ impl Upkeep {
         self.recalled.binary_search_by_key(&seq, |each| each.seq).is_ok()
     }
 
-    /// Whether one more may be recalled; `member`: by one who may because he has sent it, and for no other reason.
+    /// Whether there is room for another recall. `member` is the actor, if their only authority is being the sender.
     pub(super) fn has_room(&self, member: Option<UserId>) -> bool {
         let is_below_share = |user: UserId| {
             let own = self.recalled.iter().filter(|each| each.sender == user).count();
@@ -108,7 +112,7 @@ impl Upkeep {
         self.recalled.len() < Self::RECALLED_MAX && member.is_none_or(is_below_share)
     }
 
-    /// Adds one that is not there yet.
+    /// Adds a recalled message, which must not be listed yet.
     pub(super) fn recall(&mut self, recalled: Recalled) {
         let place = self.recalled.partition_point(|each| each.seq < recalled.seq);
         self.recalled.insert(place, recalled);

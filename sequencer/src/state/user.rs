@@ -11,7 +11,7 @@ use crate::Refusal;
 /// A claimed name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct NameRow {
-    /// Whose it is.
+    /// The account that has claimed it.
     pub user: UserId,
     /// The request that claimed it.
     pub request: ClientMsgId,
@@ -35,21 +35,22 @@ pub struct UserRow {
     pub password_phc: String,
     /// When it was created, log time.
     pub created: TimeMs,
-    /// Open sessions, oldest first, at most [`UserRow::SESSIONS_MAX`] (the oldest gives way).
+    /// Open sessions, oldest first. Above [`UserRow::SESSIONS_MAX`], the oldest is evicted.
     pub sessions: Vec<SessionRow>,
-    /// How often everybody was signed out at once. A token that is of no session says how often that was when it was made, and is good until
-    /// the next time.
+    /// The number of global sign-outs. A token without a session carries this count from when it was issued, and is
+    /// valid until the count changes.
     pub sign_outs: u64,
-    /// Present once there is more to say of who is behind it. Shared between the generations of state.
+    /// Present once the account has non-default status, settings, profile or contacts. Shared between generations of
+    /// state.
     pub person: Option<Arc<Person>>,
 }
 
 impl UserRow {
-    /// More devices than anybody carries; each costs 88 bytes of state.
+    /// Maximum sessions, which is more devices than anyone carries. Each costs 88 bytes of state.
     pub const SESSIONS_MAX: usize = 32;
 
-    /// Whether somebody is signed in still: by this session or a bot's key of this number, or without one (0) by a token that was made after so
-    /// many `sign_outs`. To a bot that rests nobody is, however he got there.
+    /// Whether a credential is still valid: the session or bot key with this id or, for id 0, a token issued after
+    /// `sign_outs` global sign-outs. No credential of a suspended bot is valid.
     pub fn is_signed_in(&self, session: u64, sign_outs: u64, now: TimeMs) -> bool {
         if self.person().bots.bot().is_some_and(|bot| bot.rests) {
             return false;
@@ -63,26 +64,26 @@ impl UserRow {
         }
     }
 
-    /// Ends all sessions but one, and tokens that are of none.
+    /// Ends all sessions but one, and invalidates tokens that have no session.
     pub(super) fn sign_out_all_but(&mut self, session: u64) {
         self.sessions.retain(|open| open.session == session);
         self.sign_outs += 1;
     }
 
-    /// Refuses who has given a password that is none any more.
+    /// Refuses a command whose password has been changed since it was verified.
     pub(super) fn check_password(&self, given: Option<PhcMark>) -> Result<(), Refusal> {
         let holds = given.is_none_or(|given| given == PhcMark::of(&self.password_phc));
         if holds { Ok(()) } else { Err(Refusal::SessionOver) }
     }
 }
 
-/// Tells the hash of one password from that of another. To verify one takes long, and it may be changed meanwhile: a command says by this which
-/// password was given.
+/// A fingerprint of a password hash. Verifying a password is slow and it may change meanwhile, so a command uses this
+/// to identify the one that was verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PhcMark(pub u64);
 
 impl PhcMark {
-    /// Of a PHC string.
+    /// The fingerprint of a PHC string.
     pub fn of(phc: &str) -> PhcMark {
         PhcMark(xxh3_64(phc.as_bytes()))
     }
@@ -95,7 +96,7 @@ pub struct SessionRow {
     pub session: u64,
     /// Hash of the secret that refreshes it next.
     pub refresh_hash: [u8; 32],
-    /// Hash of the one before: who presents it for long ends the session.
+    /// Hash of the previous secret. Presenting it after the retry period ends the session.
     pub previous_hash: [u8; 32],
     /// When it ends.
     pub expires: TimeMs,
@@ -104,6 +105,6 @@ pub struct SessionRow {
 }
 
 impl SessionRow {
-    /// So long after an exchange the secret before it is good for the same one: phones lose answers, and ask again.
+    /// How long after an exchange the previous secret can repeat that same exchange. Phones lose responses and retry.
     pub const REPEAT_MS: u64 = 30_000;
 }

@@ -1,26 +1,27 @@
-//! Asking memory for a row some time before it is read.
+//! CPU cache prefetch primitives. To "ask for" memory is to prefetch it.
 //!
-//! A row that is not in the processor's cache takes 100 ns and more to come, and as long again where the processor has to find its page first.
-//! Who asks waits for the page alone; who asks for many lines at once is not given all of them (`benches/README.md`, "Asking ahead").
+//! A row that is not in the processor's cache takes 100 ns or more to arrive, and as long again if its page must be
+//! looked up first. A prefetch waits only for the page lookup. If many lines are prefetched at once, not all are
+//! delivered (`benches/README.md`, "Asking ahead").
 //!
-//! What always holds: nothing is read through what is kept here. An address that a row has left costs time, and nothing else.
+//! Invariant: the addresses stored here are never dereferenced. A stale one only costs time.
 
 use std::ptr;
 
-/// What memory hands to the cache at once.
+/// The size of a cache line.
 const LINE_BYTES: usize = 64;
 
-/// Asks for the line that a value begins on.
+/// Prefetches a value's first cache line.
 pub(crate) fn ask_for<T>(value: &T) {
     ask_at(ptr::from_ref(value).cast());
 }
 
-/// Asks for all of its lines.
+/// Prefetches all of a value's cache lines.
 pub(crate) fn ask_for_all<T>(value: &T) {
     ask_for_lines(ptr::from_ref(value).cast(), size_of::<T>());
 }
 
-/// Asks for the lines of so many bytes, wherever they are.
+/// Prefetches the cache lines of a byte range. Any address is allowed.
 #[inline]
 pub fn ask_for_lines(first: *const u8, bytes: usize) {
     let before = first.addr() % LINE_BYTES;
@@ -30,11 +31,11 @@ pub fn ask_for_lines(first: *const u8, bytes: usize) {
 
 #[inline]
 fn ask_at(address: *const u8) {
-    // 0: into every level of the cache.
+    // Locality 0: into every cache level.
     branches::prefetch_read_data::<u8, 0>(address);
 }
 
-/// A row that is about to be read: its key's hash, and where it most likely is.
+/// A row that is about to be read: its key's hash and its likely address.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sought {
     pub hash: u64,
@@ -44,19 +45,19 @@ pub(crate) struct Sought {
 }
 
 impl Sought {
-    /// Not looked for yet.
+    /// A row that has not been located yet.
     pub fn new(hash: u64) -> Sought {
         Sought { hash, first: ptr::null(), bytes: 0 }
     }
 
-    /// Has the processor find the page of the row. Of many in a row, for then it looks for several at once.
+    /// Makes the processor look up the row's page. Call it for many rows in succession, so that the lookups overlap.
     pub fn ask_for_page(&self) {
         if self.is_found() {
             ask_at(self.first);
         }
     }
 
-    /// Asks for all lines of the row.
+    /// Prefetches all cache lines of the row.
     pub fn ask(&self) {
         ask_for_lines(self.first, self.bytes);
     }

@@ -1,4 +1,4 @@
-//! Reads what a look at applied state is missing.
+//! Loads the sealed rows that a state view lacked.
 
 use std::io;
 
@@ -7,13 +7,13 @@ use logstore::id::{ConversationId, UserId};
 use super::{Row, StateSource};
 use crate::state::{Brought, Key, MembersRun, Missing, SealedMembers};
 
-/// Rows read from below memory at once.
+/// Sealed rows read per batch.
 const ROWS_AT_ONCE: usize = 1024;
 
 impl Brought {
-    /// Reads what is missing. May block: not for async workers.
+    /// Loads the missing data. May block, so do not call it on an async worker.
     pub fn bring(&mut self, missing: Missing, below: &dyn StateSource) -> io::Result<()> {
-        // Asked first: what is read then speaks of this generation or of a newer one.
+        // Read the generation first, so that everything loaded is from it or a newer one.
         let as_of = below.generation();
         let is_empty = self.rows.is_empty() && self.places.is_empty() && self.members.is_empty();
         self.as_of = if is_empty { as_of } else { self.as_of.min(as_of) };

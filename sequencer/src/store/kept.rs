@@ -1,6 +1,6 @@
-//! Sealed rows that are kept in memory as long as there is room.
+//! The cache of sealed rows in memory, with clock eviction.
 //!
-//! What always holds: those that nobody looks at go first.
+//! Invariant: rows that are not being read are evicted first.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
@@ -8,18 +8,18 @@ use hashbrown::HashTable;
 
 use super::{Sharded, Weigh};
 
-/// What a place in a hash table costs beside its row: its tag, and what is free at seven eighths full after a doubling.
+/// Hash table overhead per row: its tag, and the free space after a table doubles at seven eighths full.
 pub(super) const PLACE_BYTES: usize = 16;
 
-/// A row that is sealed.
+/// A cached sealed row.
 #[derive(Debug)]
 pub(super) struct Cached<V> {
     pub row: V,
-    /// The higher the longer it stays; falls with every look for rows that may go.
+    /// Eviction priority: rows with a higher value stay longer. Each sweep decrements it.
     merit: AtomicU8,
 }
 
-/// What a row that is looked at is worth; one that was written is worth half.
+/// The merit of a row that was just read. One that was only written gets half.
 const MERIT_MAX: u8 = 2;
 
 impl<V> Cached<V> {
@@ -27,9 +27,9 @@ impl<V> Cached<V> {
         Cached { row, merit: AtomicU8::new(MERIT_MAX / 2) }
     }
 
-    /// The row, looked at by somebody.
+    /// Returns the row and marks it as used.
     pub fn used(&self) -> &V {
-        // Written only where it changes: readers on other cores have the line too.
+        // Write only on a change, because readers on other cores share the cache line.
         if self.merit.load(Ordering::Relaxed) != MERIT_MAX {
             self.merit.store(MERIT_MAX, Ordering::Relaxed);
         }
@@ -37,26 +37,27 @@ impl<V> Cached<V> {
     }
 }
 
-/// The hand of a clock that goes round the parts of a map, once while an eighth of its rows come.
+/// The clock hand that sweeps a map's parts. It makes one round while new rows amounting to an eighth of the map
+/// arrive.
 #[derive(Debug)]
 pub(super) struct Sweeper {
-    /// What all rows may take.
+    /// The size limit for all rows.
     pub bytes_max: usize,
-    /// Whether a row was ever let go of.
+    /// Whether any row was ever evicted.
     pub has_evicted: bool,
     /// The part that is next.
     hand: usize,
-    /// Rows that have come, and for which it has not moved yet.
+    /// New rows for which the hand has not moved yet.
     owed: usize,
 }
 
 impl Sweeper {
-    /// One that keeps every row.
+    /// A sweeper that never evicts.
     pub fn new() -> Sweeper {
         Sweeper { bytes_max: usize::MAX, has_evicted: false, hand: 0, owed: 0 }
     }
 
-    /// Moves on for so many new rows; `going` sees each that is let go of.
+    /// Advances the hand for `new` added rows. `going` is called for each evicted row.
     pub fn make_room<K: Eq, V: Weigh>(
         &mut self,
         rows: &mut Sharded<K, Cached<V>>,
@@ -70,18 +71,18 @@ impl Sweeper {
         for _ in 0..rows.parts() {
             let share = self.bytes_max / rows.one_in(self.hand);
             let part = rows.part_at(self.hand);
-            // Where there is room for next to nothing it does not wait for any.
+            // With a very small limit, sweep without waiting for new rows.
             let due = (part.len() / 8 + 1).min(share / size_of::<(K, Cached<V>)>() / 8);
             let Some(owed) = self.owed.checked_sub(due) else { return };
             self.has_evicted |= sweep(part, share, &mut going);
             (self.hand, self.owed) = ((self.hand + 1) % rows.parts(), owed);
         }
-        // A second round at once would take their merit from rows that nobody had the time to look at.
+        // An immediate second round would lower the merit of rows that nobody has had time to read.
         self.owed = 0;
     }
 }
 
-/// Lets go of rows until a part takes at most `bytes_max`, those that are worth least first. Whether any went.
+/// Evicts rows, lowest merit first, until a part takes at most `bytes_max`. Returns whether any were evicted.
 fn sweep<K, V: Weigh>(rows: &mut HashTable<(K, Cached<V>)>, bytes_max: usize, mut going: impl FnMut(&K, &V)) -> bool {
     let bytes_of = |row: &(K, Cached<V>)| size_of::<(K, Cached<V>)>() + PLACE_BYTES + row.1.row.heap_bytes();
     let mut bytes: usize = rows.iter().map(bytes_of).sum();

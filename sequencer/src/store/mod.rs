@@ -1,4 +1,5 @@
-//! Where state rows are: overlay generations above what is sealed, and the stage that brings keys to memory before apply.
+//! Storage of state rows: in-memory overlay generations above the sealed rows, and the prefetch stage that loads rows
+//! before apply.
 
 mod ahead;
 mod brought;

@@ -7,10 +7,15 @@
 //!   loaded    what prefetch brought from below memory, absences included, while it is pinned
 //! ```
 //!
-//! A look goes from top to bottom and takes the first row it finds. What always holds: a layer below `current`
-//! never changes what a look finds, so freezing and folding are invisible to apply; a row of a frozen layer is
-//! never written again, and whoever holds the layer reads it while apply goes on; a row leaves `base` only when one as new is
-//! sealed, and before it does its value is written over that of a pinned one.
+//! A lookup goes from top to bottom and takes the first row that it finds.
+//!
+//! Invariants:
+//!
+//! - Changes to the layers below `current` never alter a lookup's result, so freezing and folding are invisible to
+//!   apply.
+//! - A frozen layer's rows are never written again, so its holder can read it while apply continues.
+//! - A row is evicted from `base` only when an equally new version is sealed, and its value first overwrites any pinned
+//!   copy.
 
 use std::borrow::Borrow;
 use std::collections::VecDeque;
@@ -36,14 +41,14 @@ pub struct Table<K, V> {
     loaded: Sharded<K, Option<V>>,
     /// Whether the oldest frozen layer keeps its memory when it is folded.
     is_reused: bool,
-    /// A layer that was folded down, empty: the next generation begins in memory that is there.
+    /// An emptied layer left by folding, whose memory the next generation reuses.
     spare: Option<Sharded<K, V>>,
     sweeper: Sweeper,
 }
 
 impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
-    /// An empty table whose layers have at most so many parts each, a power of two: about one for a thousand rows expected.
-    /// It keeps every row.
+    /// Creates an empty table that never evicts. `parts_max` is the maximum number of parts per layer: a power of two,
+    /// about one per thousand expected rows.
     pub fn new(parts_max: usize) -> Table<K, V> {
         Table {
             hasher: DefaultHashBuilder::default(),
@@ -58,7 +63,7 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         }
     }
 
-    /// From now on sealed rows are kept only as far as they take about this many bytes.
+    /// Limits the cached sealed rows to about this many bytes.
     pub fn keep_at_most(&mut self, bytes: usize) {
         self.sweeper.bytes_max = bytes;
     }
@@ -71,30 +76,30 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         (self.current.row_bytes(), layers.map(Sharded::allocated_bytes).sum::<usize>() + below)
     }
 
-    /// Whether a row was ever let go of.
+    /// Whether any row was ever evicted.
     pub fn has_evicted(&self) -> bool {
         self.sweeper.has_evicted
     }
 
-    /// How many frozen generations there are: each is one more place to look.
+    /// The number of frozen generations. Each adds a step to lookups.
     #[cfg(test)]
     pub(crate) fn layers(&self) -> usize {
         self.frozen.len()
     }
 
-    /// A key's hash, for the looks that take one.
+    /// A key's hash, for the lookups that take one.
     pub fn hash(&self, key: &K) -> u64 {
         self.hasher.hash_one(key)
     }
 
-    /// Notes where the rows most likely are that each of these seeks, if it seeks one. Layer by layer: see `Sharded::locate`.
+    /// Finds the likely address of the row that each item seeks, if any. Works layer by layer; see `Sharded::locate`.
     pub(crate) fn locate<T>(&self, each: &mut [T], sought: impl Fn(&mut T) -> Option<&mut Sought>) {
         self.current.locate(each, &sought);
         self.frozen.iter().rev().for_each(|layer| layer.locate(each, &sought));
         self.base.locate(each, &sought);
     }
 
-    /// Begins to load the tags that say where a row is, of every layer.
+    /// Prefetches the hash table tags that locate a row, in every layer.
     #[inline]
     pub(crate) fn ask_for_tags(&self, hash: u64) {
         self.current.ask_for_tags(hash);
@@ -102,7 +107,7 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         self.base.ask_for_tags(hash);
     }
 
-    /// Asks for the row that a look is likely to find.
+    /// Prefetches the row that a lookup is likely to find.
     #[inline]
     pub(crate) fn ask_for_row(&self, hash: u64) {
         if !self.current.ask_for_row(hash) && !self.frozen.iter().rev().any(|layer| layer.ask_for_row(hash)) {
@@ -118,7 +123,7 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         self.near(key).flatten()
     }
 
-    /// What memory says of a key: `None` if nothing, `Some(None)` that there is no row.
+    /// Looks a key up in memory. `None` if memory does not know, and `Some(None)` if the row is known not to exist.
     pub fn near<Q: Hash + Eq + ?Sized>(&self, key: &Q) -> Option<Option<&V>>
     where
         K: Borrow<Q>,
@@ -126,7 +131,7 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         self.near_hashed(self.hasher.hash_one(key), |k| k.borrow() == key)
     }
 
-    /// [`Table::get`] with the hash at hand.
+    /// [`Table::get`] with a precomputed hash.
     pub fn get_hashed(&self, hash: u64, key: &K) -> Option<&V> {
         self.near_hashed(hash, |k| k == key).flatten()
     }
@@ -143,7 +148,7 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         self.get_mut_hashed(self.hasher.hash_one(key), key)
     }
 
-    /// [`Table::get_mut`] with the hash at hand.
+    /// [`Table::get_mut`] with a precomputed hash.
     pub fn get_mut_hashed(&mut self, hash: u64, key: &K) -> Option<&mut V> {
         match self.current.entry(hash, key, |k| self.hasher.hash_one(k)) {
             Entry::Occupied(taken) => Some(&mut taken.into_mut().1),
@@ -160,14 +165,14 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         self.current.insert(hash, key, row, |k| self.hasher.hash_one(k));
     }
 
-    /// Every key that memory has for its own sake, with its newest row, in no order; not those that are only loaded.
+    /// Every key in memory with its newest row, unordered, except rows that are only pinned by prefetch.
     pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         let is_hidden = |key: &K| self.is_unsealed(key);
         let base = self.base.iter().filter(move |(key, _)| !is_hidden(key));
         self.unsealed().chain(base.map(|(key, cached)| (key, &cached.row)))
     }
 
-    /// Every key written since the generations that were folded down, with its newest row, in no order.
+    /// Every key in the current and frozen generations with its newest row, unordered.
     pub fn unsealed(&self) -> impl Iterator<Item = (&K, &V)> {
         let layers = move || std::iter::once(&self.current).chain(self.frozen.iter().rev().map(Arc::as_ref));
         let newest = move |depth: usize, key: &K| {
@@ -197,21 +202,22 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         self.current.iter().map(move |(key, row)| (key, row, before(key)))
     }
 
-    /// A frozen generation, 0 being the newest, as long as it is whole.
+    /// A frozen generation by age, 0 being the newest. `None` once folding it has begun.
     pub(crate) fn frozen(&self, age: usize) -> Option<Arc<Sharded<K, V>>> {
         let place = self.frozen.len().checked_sub(age + 1)?;
         let is_whole = place > 0 || self.fold_next == 0;
         is_whole.then(|| self.frozen[place].clone())
     }
 
-    /// Puts a row below all generations, as of before the first of them; whether there was none of its key.
+    /// Inserts a row into the base layer, below all generations. Returns whether its key was new there.
     pub(crate) fn lay_below(&mut self, key: K, row: V) -> bool {
         let hash = self.hasher.hash_one(&key);
         self.base.insert(hash, key, Cached::new(row), |k| self.hasher.hash_one(k)).is_none()
     }
 
-    /// Folds some of the oldest frozen generation down, once there are more than `kept`: its values are written over
-    /// those below. Called after every entry, so that no entry pays for a whole generation. Waits for whoever reads it.
+    /// If there are more than `kept` frozen generations, folds part of the oldest into the base, overwriting older
+    /// values. Called after every entry, so that no entry pays for a whole generation. Does nothing while a reader
+    /// holds that generation.
     pub fn fold_step(&mut self, kept: usize) {
         (0..parts_to_fold(self.frozen.len(), kept)).for_each(|_| self.fold_part(kept));
     }
@@ -240,13 +246,13 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         self.make_room(new);
     }
 
-    /// Takes in what is below memory for a key (`None`: nothing is). Rows above hide it.
+    /// Pins the sealed row for a key, or with `None` its absence. Rows in higher layers take precedence.
     pub fn load(&mut self, key: K, row: Option<V>) {
         let hash = self.hasher.hash_one(&key);
         self.loaded.insert(hash, key, row, |k| self.hasher.hash_one(k));
     }
 
-    /// What was loaded for a key is not pinned any more: kept like any other sealed row, an absence is forgotten.
+    /// Unpins a key. Its row is cached like any other sealed row, and a recorded absence is forgotten.
     pub fn unload(&mut self, key: &K) {
         let hash = self.hasher.hash_one(key);
         let Some(Some(row)) = self.loaded.remove(hash, key) else { return };
@@ -255,14 +261,14 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         }
     }
 
-    /// Keeps the sealed row of a key as long as there is room, unless memory says something of that key.
+    /// Caches a sealed row while there is room, unless memory already knows the key.
     pub(crate) fn keep(&mut self, key: K, row: V) {
         if self.near(&key).is_none() {
             self.cache(self.hash(&key), key, row);
         }
     }
 
-    /// Lets go of a sealed row that was kept.
+    /// Removes a cached sealed row.
     pub(crate) fn forget(&mut self, key: &K) {
         self.base.remove(self.hasher.hash_one(key), key);
     }
@@ -272,12 +278,13 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         self.make_room(1);
     }
 
-    /// A look below the current generation.
+    /// A lookup in the layers below the current generation.
     fn below(&self, hash: u64, is_key: impl Fn(&K) -> bool + Copy) -> Option<Option<&V>> {
         below(&self.frozen, &self.base, &self.loaded, hash, is_key)
     }
 
-    /// For so many rows that are new in `base`. What is pinned takes over the value of one that goes.
+    /// Evicts to make room for `new` rows added to `base`. An evicted row's value is copied to its pinned entry, if it
+    /// has one.
     fn make_room(&mut self, new: usize) {
         self.sweeper.make_room(&mut self.base, new, |key, row| {
             if let Some(pinned) = self.loaded.get_mut(self.hasher.hash_one(key), key) {
@@ -287,7 +294,7 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
     }
 }
 
-/// A look below the current generation.
+/// A lookup in the layers below the current generation.
 fn below<'a, K: Eq, V>(
     frozen: &'a VecDeque<Arc<Sharded<K, V>>>,
     base: &'a Sharded<K, Cached<V>>,
@@ -302,10 +309,11 @@ fn below<'a, K: Eq, V>(
     }
 }
 
-/// Parts that are folded after an entry. One as a rule: a generation has a thousand at most, and more entries than that. Small generations
-/// would come faster than they are folded, and every look goes through all that wait: twice as many for each of them.
+/// The number of parts to fold after an entry. It is usually one, since a generation has at most a thousand parts and
+/// more entries than that. Small generations would arrive faster than they are folded, and every lookup visits all that
+/// are waiting, so the number doubles for each.
 pub(crate) fn parts_to_fold(frozen: usize, kept: usize) -> usize {
-    /// With so many waiting one is folded every 16 entries: faster than any are sealed.
+    /// With this many waiting, a generation is folded every 16 entries, which is faster than any are sealed.
     const DOUBLINGS_MAX: usize = 6;
     frozen.checked_sub(kept + 1).map_or(0, |waiting| 1 << waiting.min(DOUBLINGS_MAX))
 }

@@ -1,16 +1,20 @@
-//! The stage between append and apply: brings the rows that an entry touches to memory, so that apply never reads.
+//! The prefetch stage between append and apply. It loads the rows that an entry touches, so that apply never reads a
+//! file.
 //!
 //! ```text
 //!   append(i) ──▶ waiting ──next_load──▶ loading ──complete──▶ held ──applied(i) or truncate──▶ let go
 //! ```
 //!
-//! It runs on leader and follower alike, and starts no thread: whoever drives it hands the jobs of
-//! [`Prefetch::next_load`] to a thread that may block. What always holds:
-//! - a key that memory did not have is pinned, its absence included, from `append` until every entry that names it was applied or
-//!   truncated; one that memory had may go meanwhile, and is found missing by [`Prefetch::ready`];
-//! - entries are loaded in the order of the log, and the first one always may, so none waits for ever;
-//! - beyond `pinned_bytes_max` no further entry begins to load;
-//! - where every row is in memory an entry costs one comparison.
+//! It runs on leaders and followers alike and starts no thread. Its driver hands the jobs from [`Prefetch::next_load`]
+//! to a thread that may block.
+//!
+//! Invariants:
+//!
+//! - A key that was not in memory is pinned, even if it has no row, from `append` until every entry that uses it is
+//!   applied or truncated. A key that was in memory may be evicted meanwhile, which [`Prefetch::ready`] detects.
+//! - Entries are loaded in log order, and the first is always allowed to load, so none waits forever.
+//! - Above `pinned_bytes_max`, no further entry starts to load.
+//! - While every row is in memory, an entry costs one comparison.
 
 use std::collections::VecDeque;
 use std::io;
@@ -23,7 +27,7 @@ use logstore::id::LogIndex;
 use super::{Row, StateSource};
 use crate::state::{Key, ShardState, keys_of_entry};
 
-/// What a pinned key costs beside its row: its place in two tables.
+/// The overhead of a pinned key besides its row: its slots in two tables.
 const PIN_BYTES: usize = 2 * size_of::<Key>() + 64;
 
 /// The entries of one shard that are appended and not yet applied.
@@ -36,7 +40,7 @@ pub struct Prefetch {
     entries: VecDeque<Entry>,
     /// How many entries from the front have begun to load.
     begun: usize,
-    /// Counts changes of what is sealed: a row read before one is stale.
+    /// Counts changes to the sealed state. A row read before a change is stale.
     sealed_changes: u64,
 }
 
@@ -47,7 +51,7 @@ struct Entry {
 
 #[derive(Default)]
 struct Pin {
-    /// Entries that name the key.
+    /// The number of entries that use the key.
     entries: u32,
     /// Bytes of its row, once that is in memory.
     held: Option<usize>,
@@ -62,7 +66,7 @@ pub struct LoadJob {
     sealed_changes: u64,
 }
 
-/// What a job found.
+/// The rows that a job loaded.
 pub struct Loaded {
     rows: Vec<(Key, Option<Row>)>,
     sealed_changes: u64,
@@ -91,7 +95,7 @@ impl Prefetch {
         }
     }
 
-    /// Takes in an entry of commands that was appended: what memory does not have of what it touches is loaded. One that does
+    /// Registers an appended entry, and queues loads for the rows it touches that are not in memory. An entry that does
     /// not decode touches nothing.
     pub fn append(&mut self, index: LogIndex, payload: &Bytes, state: &ShardState) {
         if state.is_whole() {
@@ -108,7 +112,7 @@ impl Prefetch {
         }
     }
 
-    /// Whether the leader should append more: what is pinned is below its bound.
+    /// Whether the pinned bytes are below their limit, so that the leader may append more.
     pub fn has_room(&self) -> bool {
         self.pinned_bytes < self.pinned_bytes_max
     }
@@ -135,7 +139,7 @@ impl Prefetch {
         None
     }
 
-    /// Puts what a job found into memory. If what is sealed has changed meanwhile, its rows are asked for again.
+    /// Puts a job's rows into memory. If the sealed state has changed meanwhile, they are requested again instead.
     pub fn complete(&mut self, loaded: Loaded, state: &mut ShardState) {
         if loaded.sealed_changes != self.sealed_changes {
             return self.ask_again(loaded.rows.into_iter().map(|(key, _)| key));
@@ -149,19 +153,19 @@ impl Prefetch {
         }
     }
 
-    /// Asks anew for the keys of a job that failed; its entries wait until one succeeds.
+    /// Requeues the keys of a failed job. Its entries wait until a load succeeds.
     pub fn failed(&mut self, job: LoadJob) {
         self.ask_again(job.keys);
     }
 
-    /// What is sealed is about to change (a generation goes down from memory, whose values were written over the
-    /// rows loaded): jobs under way read the old.
+    /// Marks the jobs in progress as stale, because the sealed state is about to change: a generation whose values
+    /// superseded the loaded rows is leaving memory.
     pub fn sealed_changed(&mut self) {
         self.sealed_changes += 1;
     }
 
-    /// Whether all that an entry touches is in memory. It is asked just before the entry is applied: what was there when the entry
-    /// was appended may have gone since, and is loaded again then.
+    /// Whether all of an entry's rows are in memory. Call it just before applying the entry. Rows evicted since the
+    /// append are queued for loading again.
     pub fn ready(&mut self, index: LogIndex, payload: &Bytes, state: &ShardState) -> bool {
         let ready = state.has_near(payload);
         if !ready {
@@ -170,7 +174,7 @@ impl Prefetch {
         ready
     }
 
-    /// Lets go of what entries up to `index` pinned: they are applied.
+    /// Unpins the keys of the applied entries up to `index`.
     pub fn applied(&mut self, index: LogIndex, state: &mut ShardState) {
         while self.entries.front().is_some_and(|first| first.index <= index) {
             let entry = self.entries.pop_front().expect("looked at just now");
@@ -179,7 +183,7 @@ impl Prefetch {
         }
     }
 
-    /// Lets go of what entries from `index` on pinned: they are truncated.
+    /// Unpins the keys of the truncated entries from `index` on.
     pub fn truncate(&mut self, index: LogIndex, state: &mut ShardState) {
         while self.entries.back().is_some_and(|last| last.index >= index) {
             let entry = self.entries.pop_back().expect("looked at just now");
@@ -193,7 +197,7 @@ impl Prefetch {
         self.pinned_bytes
     }
 
-    /// Pins keys for an entry, beside those it has pinned.
+    /// Pins additional keys for an entry.
     fn pin(&mut self, index: LogIndex, mut keys: Vec<Key>) {
         let place = match self.entries.binary_search_by_key(&index, |entry| entry.index) {
             Ok(place) => place,

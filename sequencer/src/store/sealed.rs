@@ -1,4 +1,4 @@
-//! The sealed state of a shard: deltas of segments above what its store has absorbed, and the store.
+//! A shard's sealed state: its state store, overlaid by the deltas of the segments that the store has not absorbed.
 //!
 //! ```text
 //!   delta of the newest segment      <- the first that says something of a key counts
@@ -7,9 +7,9 @@
 //!   store                            <- or, without one, the deltas of all segments
 //! ```
 //!
-//! What always holds: a look takes the set of segments and the store once, and the store's mark before anything is read; whatever is
-//! published, merged or absorbed meanwhile, it sees every row as of the generation that was newest then or later. A store that
-//! cannot be read is let go of at once and looked into no more: it is a cache, and the segments have everything.
+//! Invariants: a lookup takes the segment set and the store once, and reads the store's mark before any row. Whatever
+//! is published, merged or absorbed meanwhile, it sees every row as of the then-newest generation or later. An
+//! unreadable store is dropped at once and not used again, since it is a cache and the segments have everything.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -27,13 +27,13 @@ use super::{Row, Scanned, StateSource};
 use crate::state::Key;
 use crate::{Error, Result};
 
-/// What a row of a scan takes on the average, for how many bytes a store is asked.
+/// Average row size, used to convert a scan's row limit into bytes for the store.
 const ROW_BYTES: usize = 128;
 
-/// What lies below a shard's memory.
+/// The source of a shard's rows that are not in memory.
 pub struct SealedRows {
     shard: ShardId,
-    /// What redb keeps in memory of the store.
+    /// The size of redb's cache for the store.
     store_memory_bytes: usize,
     view: RwLock<View>,
 }
@@ -42,44 +42,45 @@ pub struct SealedRows {
 struct View {
     set: Arc<SegmentSet>,
     store: Option<Arc<StateCache>>,
-    /// Whether there was a store that is not believed any more, until another takes its place.
+    /// Set when a store is no longer trusted, until another replaces it.
     lost: bool,
 }
 
-/// Keys and their values, ascending; and where more begin.
+/// A page of encoded rows, with the cursor for the next.
 #[derive(Debug, Default)]
 pub struct RawScanned {
     /// Ascending by key.
     pub rows: Vec<(Bytes, Bytes)>,
-    /// Where the next run begins; `None`: there are no more.
+    /// The cursor for the next page. `None` if there are no more rows.
     pub next_after: Option<Bytes>,
 }
 
 impl SealedRows {
-    /// The rows of these segments, without a store; what is read of one later may keep so much in memory.
+    /// Reads rows from these segments, without a store at first. `store_memory_bytes` is the cache size for a store
+    /// opened later.
     pub fn new(set: Arc<SegmentSet>, store_memory_bytes: usize) -> SealedRows {
         let shard = set.manifest().shard();
         SealedRows { shard, store_memory_bytes, view: RwLock::new(View { set, store: None, lost: false }) }
     }
 
-    /// These are the segments from now on. Called before anything leaves memory because they have it.
+    /// Switches to a new segment set. Call it before evicting anything that only the new set holds.
     pub fn publish(&self, set: Arc<SegmentSet>) {
-        // The last user of a file removes it: not under the lock.
+        // Dropping a file's last user deletes it, so do that outside the lock.
         let before = std::mem::replace(&mut self.view.write().set, set);
         drop(before);
     }
 
-    /// What a store may keep in memory.
+    /// The cache size for a store.
     pub fn store_memory_bytes(&self) -> usize {
         self.store_memory_bytes
     }
 
-    /// The store that is believed, if there is one.
+    /// The trusted store, if there is one.
     pub fn store(&self) -> Option<Arc<StateCache>> {
         self.view.read().store.clone()
     }
 
-    /// A store that is as of the end of one of the segments.
+    /// Starts using a store, whose mark must be the end of one of the segments.
     pub fn set_store(&self, store: Arc<StateCache>) {
         let mut view = self.view.write();
         let before = view.store.replace(store);
@@ -88,7 +89,7 @@ impl SealedRows {
         drop(before);
     }
 
-    /// The store is not believed any more.
+    /// Stops trusting the store.
     pub fn lose_store(&self) {
         let mut view = self.view.write();
         let before = view.store.take();
@@ -102,7 +103,7 @@ impl SealedRows {
         self.view.read().lost
     }
 
-    /// Keys and values that begin with `prefix` and are above `after`, about `rows_max` of them at most.
+    /// Scans up to about `rows_max` encoded rows whose keys start with `prefix` and are above `after`.
     pub fn scan_raw(&self, prefix: &[u8], after: Option<&[u8]>, rows_max: usize) -> Result<RawScanned> {
         self.over_view(|view| view.scan(prefix, after, rows_max.max(1)))
     }
@@ -112,7 +113,7 @@ impl SealedRows {
         self.over_view(|view| view.get(key))
     }
 
-    /// Asks, and asks again without the store if that fails.
+    /// Runs a query, and repeats it without the store if the store fails.
     fn over_view<T>(&self, ask: impl Fn(&View) -> std::result::Result<T, Failed>) -> Result<T> {
         let view = self.view.read().clone();
         let error = match ask(&view) {
@@ -161,7 +162,7 @@ impl StateSource for SealedRows {
         self.view.read().set.manifest().last().0
     }
 
-    /// The store is asked itself; filters of segments are in memory.
+    /// With a store, the answer is always yes, and the store itself is queried later. Segments have filters in memory.
     fn may_contain(&self, key: &Key) -> bool {
         let view = self.view.read().clone();
         view.store.is_some() || {
@@ -184,7 +185,7 @@ impl StateSource for SealedRows {
     }
 }
 
-/// Where a look has failed.
+/// The source that made a lookup fail.
 enum Failed {
     Store(Error),
     Segments(Error),
@@ -197,7 +198,7 @@ impl From<logstore::Error> for Failed {
 }
 
 impl View {
-    /// The deltas that are above what the store has absorbed at this moment, the newest first.
+    /// The segments that the store has not absorbed yet, newest first.
     fn newer(&self) -> impl Iterator<Item = &Arc<Segment>> {
         let mark = SegmentOrdinal(self.store.as_ref().map_or(0, |store| store.mark().ordinal));
         self.set.segments().iter().rev().take_while(move |segment| segment.span().last > mark)
@@ -240,10 +241,10 @@ impl View {
     }
 }
 
-/// Runs of several sources, the newest first.
+/// Merges the scan results of several sources, added newest first.
 struct Merged {
     rows: BTreeMap<Bytes, Option<Bytes>>,
-    /// Every source has told all it has up to here; `None`: all it has.
+    /// The results of every source are complete up to this key. `None` means to the end.
     upto: Option<Bytes>,
 }
 
@@ -273,7 +274,7 @@ impl Merged {
         Ok(())
     }
 
-    /// A source has more after this.
+    /// Records that a source has more rows after `last`.
     fn ends_at(&mut self, last: Option<Bytes>) {
         if let Some(last) = last {
             self.upto = Some(self.upto.take().map_or(last.clone(), |upto| upto.min(last)));

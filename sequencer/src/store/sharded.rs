@@ -1,14 +1,16 @@
-//! A hash map in tables of some hundred rows, which become more one at a time: linear hashing (Litwin, VLDB 1980).
+//! A hash map split into tables ("parts") of a few hundred rows, which grows one table at a time by linear hashing
+//! (Litwin, VLDB 1980).
 //!
 //! ```text
 //!   class ends in   000  01  10  11  100        five parts: the first has been split,
 //!   part              0   1   2   3    4        and the second is next
 //! ```
 //!
-//! One table of millions of rows stops apply for 70-350 ms when it doubles; here a split or a resize touches one part. And a thousand tables for
-//! a few rows each are slow to look into: where each begins is one more wait for memory.
+//! A single table with millions of rows stalls apply for 70-350 ms when it doubles, whereas a split or resize here
+//! touches one part. A fixed thousand tables with a few rows each would be slow to search, because finding each one's
+//! start is another cache miss.
 //!
-//! What always holds: a row is in the part its hash names. Iteration order means nothing.
+//! Invariant: a row is in the part that its hash selects. Iteration order is arbitrary.
 
 use std::hash::{BuildHasher, Hash};
 use std::hint::{black_box, select_unpredictable};
@@ -18,25 +20,26 @@ use hashbrown::hash_table::Entry;
 
 use super::{Sought, ask_for_all};
 
-/// Rows for each part, until there may be no more parts: to split one, or to fold it, takes a fraction of a millisecond. Few in tests.
+/// Target rows per part, until the part limit is reached. Splitting or folding one then takes a fraction of a
+/// millisecond. Small in tests.
 const PART_ROWS: usize = if cfg!(test) { 8 } else { 768 };
-/// A map this empty is not used again: it was made for a burst.
+/// A map whose capacity exceeds its rows by more than this factor is not reused, because it was sized for a burst.
 const ROOM_OVER_USED: usize = 8;
 
 /// Rows by key; the caller hashes, so that one hash serves several maps.
 #[derive(Debug)]
 pub(crate) struct Sharded<K, V> {
-    /// Empty until the first row comes: a map that is never used costs nothing.
+    /// Empty until the first insertion, so an unused map costs nothing.
     parts: Vec<HashTable<(K, V)>>,
-    /// The parts there will be when each of this round is split: a power of two.
+    /// The number of parts once this round of splits is complete: a power of two.
     round: usize,
     parts_max: usize,
-    /// So many keys may be given a place before the rows are counted again.
+    /// The number of `entry` calls left before the rows are counted again.
     until_counted: usize,
 }
 
-/// Which of `classes` (a power of two) a hash belongs to. These bits are neither those that choose a slot inside a
-/// hashbrown table (the lowest) nor those of its tags (the highest seven).
+/// A hash's class, out of `classes` (a power of two). It uses neither the bits that choose a slot in a hashbrown table
+/// (the lowest) nor those of its tags (the highest seven).
 #[inline]
 pub(crate) fn class_of(hash: u64, classes: usize) -> usize {
     (hash >> 40) as usize & (classes - 1)
@@ -49,7 +52,7 @@ impl<K: Eq, V> Sharded<K, V> {
         Sharded { parts: Vec::new(), round: 1, parts_max, until_counted: 0 }
     }
 
-    /// An empty one like this.
+    /// An empty map with the same part limit.
     pub fn another(&self) -> Sharded<K, V> {
         Sharded::new(self.parts_max)
     }
@@ -64,8 +67,8 @@ impl<K: Eq, V> Sharded<K, V> {
         self.part_of_mut(hash)?.find_mut(hash, |(k, _)| k == key).map(|(_, value)| value)
     }
 
-    /// Begins to load the tags among which a hash is looked for. Nothing is made of them: so no load waits for another, and no wrong guess of
-    /// the processor's throws away those behind it.
+    /// Prefetches the tags that a lookup of `hash` will read. The result is unused, so no load waits for another and no
+    /// branch misprediction discards the later ones.
     #[inline]
     pub fn ask_for_tags(&self, hash: u64) {
         if let Some(part) = self.part_of(hash) {
@@ -73,13 +76,13 @@ impl<K: Eq, V> Sharded<K, V> {
         }
     }
 
-    /// Asks for the row that most likely has a hash; whether there is one.
+    /// Prefetches the row that most likely has this hash. Returns whether there is one.
     #[inline]
     pub fn ask_for_row(&self, hash: u64) -> bool {
         self.likely(hash).map(ask_for_all).is_some()
     }
 
-    /// Notes where the rows most likely are that are still sought, after asking for the tags of all.
+    /// Finds the likely addresses of the rows not located yet, after prefetching the tags of all of them.
     pub fn locate<T>(&self, each: &mut [T], sought: impl Fn(&mut T) -> Option<&mut Sought>) {
         if self.parts.is_empty() {
             return;
@@ -94,7 +97,7 @@ impl<K: Eq, V> Sharded<K, V> {
         }
     }
 
-    /// The place of a key, taken or free; a split or a resize asks `hasher` for the hashes of one part.
+    /// A key's entry, occupied or vacant. A split or resize calls `hasher` for the keys of one part.
     pub fn entry<'a>(&'a mut self, hash: u64, key: &K, hasher: impl Fn(&K) -> u64) -> Entry<'a, (K, V)> {
         if self.until_counted == 0 {
             self.grow(&hasher);
@@ -115,7 +118,7 @@ impl<K: Eq, V> Sharded<K, V> {
         }
     }
 
-    /// The row of a key, found with this map's own hasher.
+    /// The row of a key, hashed with `hasher`.
     pub fn find(&self, hasher: &impl BuildHasher, key: &K) -> Option<&V>
     where
         K: Hash,
@@ -146,7 +149,8 @@ impl<K: Eq, V> Sharded<K, V> {
         self.parts.iter().flat_map(|part| part.iter())
     }
 
-    /// The keys of one of as many classes as there can be parts. A key never changes its class, nor has it another in a map like this.
+    /// The keys of one hash class, out of `parts_max` classes. A key's class never changes, and is the same in every
+    /// map with that limit.
     pub fn keys_of(&self, class: usize, hasher: impl Fn(&K) -> u64) -> impl Iterator<Item = &K> {
         let rows = self.parts.get(self.number(class % self.round)).into_iter().flatten();
         rows.map(|(key, _)| key).filter(move |key| class_of(hasher(key), self.parts_max) == class)
@@ -157,7 +161,7 @@ impl<K: Eq, V> Sharded<K, V> {
         self.parts.len()
     }
 
-    /// Takes one part out whole; nothing is left of it here.
+    /// Takes the contents of one part, leaving it empty.
     pub fn take_part(&mut self, part: usize) -> HashTable<(K, V)> {
         self.parts.get_mut(part).map(std::mem::take).unwrap_or_default()
     }
@@ -167,7 +171,7 @@ impl<K: Eq, V> Sharded<K, V> {
         &mut self.parts[part]
     }
 
-    /// A part has one of so many keys.
+    /// Returns n such that the part holds one in n of all keys.
     pub fn one_in(&self, part: usize) -> usize {
         let half = self.round / 2;
         if part < half && part + half >= self.parts.len() { half } else { self.round }
@@ -183,13 +187,13 @@ impl<K: Eq, V> Sharded<K, V> {
         self.parts.iter().map(HashTable::len).sum::<usize>() * size_of::<(K, V)>()
     }
 
-    /// Whether its memory is worth keeping for as many rows.
+    /// Whether the map is full enough for its memory to be worth reusing.
     pub fn is_well_used(&self) -> bool {
         let sum = |of: fn(&HashTable<(K, V)>) -> usize| self.parts.iter().map(of).sum::<usize>();
         sum(HashTable::capacity) <= ROOM_OVER_USED * sum(HashTable::len)
     }
 
-    /// The first row with the tag of a hash; none is read, so no keys are compared.
+    /// The first row whose tag matches the hash. No row is read, so no keys are compared.
     #[inline]
     fn likely(&self, hash: u64) -> Option<&(K, V)> {
         self.part_of(hash)?.find(hash, |_| true)
@@ -205,14 +209,15 @@ impl<K: Eq, V> Sharded<K, V> {
         self.parts.get_mut(part)
     }
 
-    /// The part of a class of this round: its own, or that from which it is still to be split.
+    /// The part for a class of this round: its own, or the one from which it has yet to be split.
     #[inline]
     fn number(&self, class: usize) -> usize {
         select_unpredictable(class < self.parts.len(), class, class & !(self.round / 2))
     }
 
-    /// Rows are counted now and then, not one by one: they also leave through [`Sharded::part_at`]. Nor does one part say how many there are:
-    /// those that are folded down come class by class.
+    /// Counts the rows, and splits a part if necessary. Rows are counted periodically rather than individually, because
+    /// they also leave through [`Sharded::part_at`]. One part's size is no estimate either, because folded rows arrive
+    /// class by class.
     #[cold]
     fn grow(&mut self, hasher: impl Fn(&K) -> u64) {
         self.until_counted = PART_ROWS / 2;

@@ -1,4 +1,4 @@
-//! What lies below memory: sealed state, as prefetch asks for it.
+//! The interface through which prefetch reads sealed state, and the `Row` type that it returns.
 
 use std::io;
 
@@ -13,38 +13,39 @@ use crate::state::{
     OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ShardRow, UploadsRow, UserRow,
 };
 
-/// Rows that are not in memory.
+/// A source of the rows that are not in memory.
 ///
-/// All of it speaks of the newest sealed state on this replica, or of one newer than that at the time of the call.
-/// Everything but [`StateSource::is_empty`] and [`StateSource::may_contain`] may block and is called off the async workers;
-/// all may be called from several threads at once.
+/// Results reflect the newest sealed state on this replica at the time of the call, or a newer one. All methods except
+/// [`StateSource::is_empty`] and [`StateSource::may_contain`] may block, and are called off the async workers. All may
+/// be called from several threads at once.
 pub trait StateSource: Send + Sync + 'static {
-    /// Whether there will never be anything below memory, so that nothing needs to be looked for.
+    /// Whether the source will never have any rows, so that lookups can be skipped.
     fn is_empty(&self) -> bool;
 
-    /// The newest generation that all answers from now on speak of; 0: nothing is sealed.
+    /// The newest generation that all later results include. 0 if nothing is sealed.
     fn generation(&self) -> u64;
 
-    /// Whether a row of this key may be below memory. `false` only if it certainly is not.
+    /// Whether the source may have a row for this key. `false` only if it certainly does not.
     fn may_contain(&self, key: &Key) -> bool;
 
     /// The row of a key; `None` if there is none.
     fn load(&self, key: &Key) -> io::Result<Option<Row>>;
 
-    /// Rows whose keys, encoded, begin with `prefix` and are above `after`, ascending, about `rows_max` of them at most.
+    /// Scans up to about `rows_max` rows, in ascending order, whose encoded keys start with `prefix` and are above
+    /// `after`.
     fn scan(&self, prefix: &[u8], after: Option<&[u8]>, rows_max: usize) -> io::Result<Scanned>;
 }
 
-/// A run of rows.
+/// A page of scanned rows.
 #[derive(Clone, Debug, Default)]
 pub struct Scanned {
     /// Ascending by key.
     pub rows: Vec<(Key, Row)>,
-    /// Where the next run begins; `None`: there are no more.
+    /// The cursor for the next page. `None` if there are no more rows.
     pub next_after: Option<Bytes>,
 }
 
-/// A shard without sealed segments has nothing below memory.
+/// The empty source, for a shard without segments.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NothingSealed;
 
@@ -70,7 +71,8 @@ impl StateSource for NothingSealed {
     }
 }
 
-/// A row of any table. Those from `Outbox` to `Facts` are always in memory: they are read from sealed rows at a start only.
+/// A row of any table. Those from `Outbox` to `Facts` are never loaded on demand: each is either always in memory (read
+/// from sealed rows only at startup) or exists only in sealed rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Row {
     /// Of `Key::Conversation`.
@@ -97,7 +99,7 @@ pub enum Row {
     Recalled,
     /// Of `Key::Erased`.
     Erased(ErasedRow),
-    /// Of `Key::Place`: that there is one says all.
+    /// Of `Key::Place`. It has no data besides its existence.
     Place,
     /// Of `Key::Figures`.
     Figures(Figures),
@@ -122,7 +124,7 @@ pub enum Row {
 }
 
 impl Row {
-    /// About what the row takes in memory.
+    /// The row's approximate size in memory.
     pub fn bytes(&self) -> usize {
         let heap = match self {
             Row::Conversation(row) => row.heap_bytes(),

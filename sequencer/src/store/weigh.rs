@@ -1,13 +1,13 @@
-//! What rows take in memory beside their own size.
+//! Estimates the heap memory that rows own.
 
 use crate::state::{
     Changed, ChangesRow, ConversationRow, InboxRow, MediaRow, MemberRow, NameRow, OutboxRow, PushTokensRow,
     ReactorsRow, RelationRow, UploadsRow, UserRow,
 };
 
-/// Something that may hold memory of its own.
+/// A value that may own heap memory.
 pub trait Weigh {
-    /// Bytes it holds beside its own size, about.
+    /// Approximate heap memory owned by this value, in bytes.
     fn heap_bytes(&self) -> usize;
 }
 
@@ -43,7 +43,7 @@ impl Weigh for UserRow {
     }
 }
 
-/// A name's row is found under the name, which is held too.
+/// Accounts for the name, which is stored as the row's key.
 impl Weigh for NameRow {
     fn heap_bytes(&self) -> usize {
         32

@@ -1,4 +1,5 @@
-//! Names that are claimed at one shard and become accounts at another: effects go both ways for each.
+//! A workload of name claims. Each is claimed on one shard and becomes an account on another, so effects flow both
+//! ways.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Clients that send to groups as a real one does: pipelined, each message under one id however often it has to be sent, at whichever
-//! node takes them.
+//! Simulated clients that send to groups like real ones: pipelined, through any available node, and with one id per
+//! message however often it is resent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,54 +14,54 @@ use crate::runtime::{self, Simulation};
 use crate::shard::{PipelineSlot, Proposal, ProposalResult, Sequencer, Shard};
 use crate::{Command, Outcome, Refusal, Send, Stored};
 
-/// Clients write to these, each to one.
+/// The number of groups. Each client writes to one.
 const GROUPS: u64 = 3;
-/// How many there are.
+/// The number of clients.
 pub(crate) const CLIENTS: u64 = 6;
-/// A node that lost power says nothing: longer than any that has it takes.
+/// Request timeout. A node that lost power never responds, and any running node responds sooner.
 const PATIENCE: Duration = Duration::from_secs(6);
-/// Messages of a client in frames that are not answered.
+/// Maximum unanswered messages per client.
 const WINDOW: usize = 12;
 
-/// What became of what a client sent.
+/// Counts of a client's results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Written {
     pub(crate) stored: usize,
-    /// Messages that were found there when they were sent again.
+    /// Messages that were already stored when they were resent.
     pub(crate) repeated: usize,
     /// How often one was refused because its id was ahead of the log's time.
     pub(crate) skewed: usize,
 }
 
-/// One that sends to one conversation, and begins a new epoch whenever anything it has sent was not taken.
+/// A client that sends to one conversation, and starts a new epoch whenever a message is not accepted.
 pub(crate) struct Client {
     number: u64,
     open: Arc<Open>,
     answers: mpsc::UnboundedReceiver<Answer>,
     answered: mpsc::UnboundedSender<Answer>,
     connection: ConnectionId,
-    /// Whose life the connection is to.
+    /// The running sequencer to which it is connected.
     to: Option<Arc<Sequencer>>,
     epoch: u32,
-    /// The next place in this epoch.
+    /// The next pipeline position in this epoch.
     n: u64,
-    /// All it ever sent, and where it was told each is.
+    /// Every message it has created, with its acknowledgement if it has one.
     sent: Vec<(ClientMsgId, Option<Stored>)>,
-    /// The first that is not sent in this epoch.
+    /// The first message not yet sent in this epoch.
     next: usize,
     in_flight: usize,
     is_broken: bool,
     written: Written,
 }
 
-/// To messages of an epoch, from this one on.
+/// The results for consecutive messages, starting at `first`.
 struct Answer {
     first: usize,
     results: ProposalResult,
 }
 
 impl Client {
-    /// One of [`CLIENTS`].
+    /// Creates client `number`, out of [`CLIENTS`].
     pub(crate) fn new(number: u64, open: Arc<Open>) -> Client {
         let (answered, answers) = mpsc::unbounded_channel();
         Client {
@@ -81,7 +81,7 @@ impl Client {
         }
     }
 
-    /// Until all it has sent is stored, which is once nothing breaks any more.
+    /// Writes until the deadline, then continues until every message is stored, which happens once faults stop.
     pub(crate) async fn write(mut self, until: Duration) -> Written {
         while Simulation::elapsed() < until || self.sent.iter().any(|(_, stored)| stored.is_none()) {
             self.connect();
@@ -110,7 +110,7 @@ impl Client {
         UserId(1 + self.number)
     }
 
-    /// A node that lost power has closed the connection, and what was on its way is answered by nobody.
+    /// Reconnects if the node has lost power. Requests that were in flight get no response.
     fn connect(&mut self) {
         let is_up = |to: &Arc<Sequencer>| self.open.all().iter().any(|open| Arc::ptr_eq(open, to));
         if self.to.as_ref().is_some_and(is_up) {
@@ -122,14 +122,14 @@ impl Client {
         self.begin_anew();
     }
 
-    /// New messages, whose ids have the time that the node told.
+    /// Creates new messages, with ids based on the node's time.
     fn think(&mut self, count: usize) {
         for at in (self.sent.len()..).take(count) {
             self.sent.extend(self.new_id(at).map(|id| (id, None)));
         }
     }
 
-    /// What was refused for its time is told to whoever wrote it, who writes it again.
+    /// Gives a new id to a message refused for clock skew, as if its user had written it again.
     fn write_again(&mut self, at: usize) {
         self.written.skewed += 1;
         self.is_broken = true;
@@ -143,7 +143,7 @@ impl Client {
         Some(id(now, u128::from(self.number << 32 | at as u64)))
     }
 
-    /// A frame of what is not sent in this epoch.
+    /// Sends a frame of messages not yet sent in this epoch.
     fn send(&mut self) {
         let Some(sequencer) = self.to.clone() else { return };
         let first = self.next;
@@ -195,7 +195,7 @@ impl Client {
         self.open.told(Told { conversation: self.conversation(), sender: self.sender(), id, stored });
     }
 
-    /// From the oldest that it knows nothing of.
+    /// Starts a new epoch at the oldest unacknowledged message.
     fn begin_anew(&mut self) {
         self.next = self.sent.iter().position(|(_, stored)| stored.is_none()).unwrap_or(self.sent.len());
         (self.epoch, self.n, self.is_broken) = (self.epoch + 1, 1, false);

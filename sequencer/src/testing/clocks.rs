@@ -1,4 +1,4 @@
-//! The time of day in a simulation: as it is, and as machines believe it to be.
+//! Simulated wall clocks: the true time, and each machine's view of it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -8,10 +8,10 @@ use logstore::id::TimeMs;
 use crate::Clock;
 use crate::runtime::Simulation;
 
-/// When simulations begin.
+/// The wall-clock time at which simulations start.
 pub(crate) const BEGIN_MS: u64 = 1_800_000_000_000;
 
-/// The time as it is.
+/// The true time.
 pub(crate) struct SimulatedClock;
 
 impl Clock for SimulatedClock {
@@ -27,7 +27,7 @@ pub(crate) struct WallClock {
 }
 
 impl WallClock {
-    /// From now on it is so far ahead of the time as it is.
+    /// Sets its offset from the true time.
     pub(crate) fn set_ahead(&self, ahead_ms: i64) {
         self.ahead_ms.store(ahead_ms, Ordering::Relaxed);
     }

@@ -1,5 +1,5 @@
-//! Whole sequencers on simulated machines, each with a replica of every shard, a disk and a clock of its own, and everything they apply
-//! shown to the invariants.
+//! A simulated cluster of sequencers. Each machine has a replica of every shard, a disk and a clock. Every applied
+//! entry is checked against the invariants.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -20,10 +20,10 @@ use super::open_journal_or;
 use crate::runtime::{self, Machine, Simulation};
 use crate::shard::{Others, Replicas, Sequencer, SequencerOptions, Shard, ShardStatus, TailReader, TailStep};
 
-/// Once everything is whole, nodes have so long to come to the same.
+/// Time allowed for the nodes to converge after all faults are healed.
 const SETTLES: Duration = Duration::from_secs(20);
 
-/// Some of it is sealed in every history, and none so fast that a node which was away lacks what the journals have let go of.
+/// Small enough that every run seals something, but not so small that a node that was down lacks purged entries.
 pub(crate) const SEAL_BYTES: u64 = 40 << 10;
 
 fn options(node: NodeId) -> SequencerOptions {
@@ -48,17 +48,17 @@ fn options(node: NodeId) -> SequencerOptions {
     }
 }
 
-/// Machines, and the ways between them.
+/// The simulated machines and their network.
 pub(crate) struct Cluster {
     nodes: Vec<NodeId>,
     pub(crate) net: Arc<Net>,
     machines: BTreeMap<NodeId, Parts>,
     pub(crate) open: Arc<Open>,
-    /// The one whose disk breaks: with another one besides, what a majority had stored could be gone.
+    /// The only node whose disk may fail. With a second, data stored on a majority could be lost.
     unsound: Option<NodeId>,
 }
 
-/// What a machine keeps when it loses power.
+/// The parts of a machine that survive a power loss.
 #[derive(Clone, Default)]
 struct Parts {
     disk: FaultyDisk,
@@ -66,7 +66,7 @@ struct Parts {
     is_rotten: bool,
 }
 
-/// The sequencers that are open, and all that is known of what they did.
+/// The running sequencers, and everything observed of them.
 #[derive(Default)]
 pub(crate) struct Open {
     sequencers: Mutex<BTreeMap<NodeId, Arc<Sequencer>>>,
@@ -77,12 +77,12 @@ pub(crate) struct Open {
 struct Seen {
     tails: BTreeMap<(NodeId, ShardId), TailReader>,
     invariants: Invariants,
-    /// How often a node did not start, or go on, because of rot.
+    /// How often corruption kept a node from starting or continuing.
     gave_up: usize,
 }
 
 impl Cluster {
-    /// All of them get power.
+    /// Creates the machines and powers them all on.
     pub(crate) fn begin(nodes: u64) -> Cluster {
         let nodes: Vec<NodeId> = (1..=nodes).map(NodeId).collect();
         let machines = nodes.iter().map(|node| (*node, Parts::default())).collect();
@@ -92,13 +92,13 @@ impl Cluster {
         cluster
     }
 
-    /// A machine's clock is set.
+    /// Sets a machine's clock offset.
     pub(crate) fn set_clock(&self, node: NodeId, ahead_ms: i64) {
         self.machines[&node].clock.set_ahead(ahead_ms);
     }
 
-    /// A byte changes of a file on a machine without power; the node may refuse to start then, or serve what is sound. One machine of a cluster
-    /// at most, for the others have to go on without it.
+    /// Corrupts one byte of a file on a powered-off machine. The node may then refuse to start, or serve what is
+    /// intact. At most one machine is affected, because the others must continue without it.
     pub(crate) fn rot(&mut self, node: NodeId) -> bool {
         if self.unsound.is_some_and(|unsound| unsound != node) {
             return false;
@@ -110,7 +110,7 @@ impl Cluster {
         has_rotted
     }
 
-    /// A machine goes on with an empty disk; the same one as rots, if any does.
+    /// Restarts a machine with an empty disk. Does nothing if another machine's disk has already failed.
     pub(crate) fn replace_disk(&mut self, node: NodeId) {
         if self.unsound.is_some_and(|unsound| unsound != node) {
             return;
@@ -122,7 +122,7 @@ impl Cluster {
         self.power_on(node);
     }
 
-    /// Nothing breaks any more: clocks are set right, and one whose disk has rotted gets another.
+    /// Heals all faults: reconnects the network, corrects the clocks and replaces a corrupt disk.
     pub(crate) fn mend(&mut self) {
         self.net.cut.lock().clear();
         self.nodes.clone().iter().for_each(|node| self.set_clock(*node, 0));
@@ -131,7 +131,7 @@ impl Cluster {
         }
     }
 
-    /// A node is stopped in peace, and has no power then.
+    /// Shuts a node down gracefully and powers it off.
     pub(crate) async fn stop(&mut self, node: NodeId) {
         if let Some(sequencer) = self.open.get(node) {
             let (stopped, wait) = oneshot::channel();
@@ -145,14 +145,14 @@ impl Cluster {
         self.power_off(node);
     }
 
-    /// Waits until all nodes have applied the same, have carried everything between shards and sealed what is to be, then checks what has to
-    /// hold of what is whole.
+    /// Waits until all nodes have applied the same entries, delivered all effects and sealed all frozen generations,
+    /// then checks the final invariants.
     pub(crate) async fn check_whole(&self, claimed: &[UserId]) -> Vec<Arc<Sequencer>> {
         let Some(nodes) = runtime::within(SETTLES, self.settled()).await else {
             panic!("the nodes do not come to the same; {}", self.open.words());
         };
         self.open.look();
-        // Nothing more is shown: some effect may come again while files are read.
+        // Stop observing, because an effect may be redelivered while files are being read.
         let invariants = {
             let mut seen = self.open.seen.lock();
             seen.tails.clear();
@@ -175,13 +175,13 @@ impl Cluster {
     }
 }
 
-/// How far each shard is: applied, and in segments.
+/// Each shard's applied index and last published generation.
 fn stands(node: &Arc<Sequencer>) -> Vec<(LogIndex, u64)> {
     let of = |shard: &Arc<Shard>| (shard.applied(), shard.core.sealing().published());
     node.shards().iter().map(of).collect()
 }
 
-/// Whether effects wait to be carried, or a generation to become a segment.
+/// Whether a shard has undelivered effects or an unpublished generation.
 fn has_work(shard: &Arc<Shard>) -> bool {
     let published = shard.core.sealing().published();
     shard.read(|state, _| !state.outbox_targets().is_empty() || published + 1 < state.generation())
@@ -224,7 +224,7 @@ impl Breakable for Cluster {
     }
 }
 
-/// A node from power on until power off. One whose disk has rotted ends when it finds that it cannot go on.
+/// Runs a node from power-on to power-off. A node with a corrupt disk exits when it finds that it cannot continue.
 async fn live(node: NodeId, voters: Vec<NodeId>, parts: Parts, net: Arc<Net>, open: Arc<Open>) {
     let failed = Arc::new(Notify::new());
     let lived = async {
@@ -273,12 +273,12 @@ impl Open {
         all.get((Simulation::draw() % all.len().max(1) as u64) as usize).cloned()
     }
 
-    /// A client was told that its message is stored.
+    /// Records an acknowledgement that a client received.
     pub(crate) fn told(&self, told: Told) {
         self.seen.lock().invariants.told(told);
     }
 
-    /// Shows what nodes have applied since the last look to the invariants.
+    /// Feeds the entries applied since the last call to the invariant checks.
     pub(crate) fn look(&self) {
         let Seen { tails, invariants, .. } = &mut *self.seen.lock();
         for ((node, _), tail) in tails {
@@ -291,7 +291,7 @@ impl Open {
         invariants.check();
     }
 
-    /// Looks again and again.
+    /// Runs the checks periodically.
     pub(crate) async fn watch(self: Arc<Self>) {
         loop {
             self.look();
@@ -299,12 +299,12 @@ impl Open {
         }
     }
 
-    /// How often a node did not start, or go on, because its disk had rotted.
+    /// How often corruption kept a node from starting or continuing.
     pub(crate) fn gave_up(&self) -> usize {
         self.seen.lock().gave_up
     }
 
-    /// Commands of effects that came again when they were applied already.
+    /// The number of effect commands that were redelivered after being applied.
     pub(crate) fn effects_repeated(&self) -> usize {
         self.seen.lock().invariants.effects_repeated()
     }
@@ -315,14 +315,14 @@ impl Open {
         self.sequencers.lock().insert(node, sequencer);
     }
 
-    /// The caller drops it when its tasks are gone.
+    /// Unregisters a node's sequencer. The caller drops it once its tasks are gone.
     fn lose(&self, node: NodeId) -> Option<Arc<Sequencer>> {
         self.look();
         self.seen.lock().tails.retain(|(of, _), _| *of != node);
         self.sequencers.lock().remove(&node)
     }
 
-    /// Who leads, and how far each is.
+    /// Describes each shard's leader and progress on every node.
     pub(crate) fn words(&self) -> String {
         let of = |shard: &Arc<Shard>| {
             let status = shard.status();

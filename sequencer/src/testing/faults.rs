@@ -1,6 +1,6 @@
-//! What breaks in a simulation of several nodes, for a while.
+//! Temporary faults for multi-node simulations.
 //!
-//! What always holds: sooner or later everything that broke is mended, so that whoever waits for a majority waits for a while only.
+//! Invariant: every fault is eventually healed, so waiting for a majority always ends.
 
 use std::time::Duration;
 
@@ -9,23 +9,23 @@ use logstore::id::NodeId;
 use super::network::Net;
 use crate::runtime::Simulation;
 
-/// Nodes that can break.
+/// A set of nodes into which faults can be injected.
 pub(crate) trait Breakable {
-    /// All of them.
+    /// All node ids.
     fn nodes(&self) -> &[NodeId];
-    /// The ways between them.
+    /// The network between them.
     fn net(&self) -> &Net;
-    /// Begins a node's next life.
+    /// Boots a node.
     fn power_on(&self, node: NodeId);
-    /// Ends a node's life; what was not synced is lost, or not, sector by sector.
+    /// Cuts a node's power. Unsynced data is lost or kept at random, sector by sector.
     fn power_off(&mut self, node: NodeId);
-    /// Those that lead anything.
+    /// The nodes that lead any shard.
     fn leaders(&self) -> Vec<NodeId>;
-    /// Whoever leads is asked to have this one lead.
+    /// Asks the current leaders to transfer leadership to this node.
     async fn transfer(&self, to: NodeId);
 }
 
-/// Something breaks for a while, and is mended.
+/// Injects one random fault, and heals it after a while.
 pub(crate) async fn fault(nodes: &mut impl Breakable) {
     let all = nodes.nodes().to_vec();
     let hit = some(&all);
@@ -55,7 +55,7 @@ async fn without_power(nodes: &mut impl Breakable, hit: &[NodeId], lasts: Durati
     hit.iter().for_each(|node| nodes.power_on(*node));
 }
 
-/// Some that are fewer than half.
+/// A random minority of the nodes.
 fn some(all: &[NodeId]) -> Vec<NodeId> {
     let count = 1 + Simulation::draw() as usize % (all.len().saturating_sub(1) / 2).max(1);
     let first = Simulation::draw() as usize % all.len();

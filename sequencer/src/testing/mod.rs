@@ -1,13 +1,13 @@
-//! What simulations of nodes share.
+//! Shared infrastructure for multi-node simulations.
 //!
-//! | file | is |
+//! | file | provides |
 //! |---|---|
-//! | `network` | the ways between machines: late, cut, and repeating what shards ask of each other |
-//! | `clocks` | the time, and what machines take for it |
-//! | `faults`, `rot` | what breaks for a while, and disks that change what they hold |
-//! | `cluster` | whole sequencers on machines that break |
-//! | `clients`, `claims` | who asks something of them |
-//! | `invariants` | what has to hold, one a file |
+//! | `network` | a network with delays, partitions and redelivered effects |
+//! | `clocks` | the true time, and machines' wall clocks |
+//! | `faults`, `rot` | temporary faults, and disk corruption |
+//! | `cluster` | whole sequencers on faulty machines |
+//! | `clients`, `claims` | workloads |
+//! | `invariants` | the checks, one per file |
 
 pub(crate) mod claims;
 pub(crate) mod clients;
@@ -31,15 +31,15 @@ pub(crate) use clocks::{BEGIN_MS, SimulatedClock};
 
 const SYNC_MAX_US: u64 = 20_000;
 
-/// What is called when a journal's file cannot be written.
+/// The callback for a journal file that cannot be written.
 pub(crate) type OnFatal = Box<dyn Fn(&logstore::Error) + Send + Sync>;
 
-/// A journal whose writer is a task of the machine that asks. Nothing of its disk fails.
+/// Opens a journal whose writer is a task on the calling machine. Its disk must not fail.
 pub(crate) fn open_journal(disk: &FaultyDisk, options: JournalOptions) -> Journal {
     open_journal_or(disk, options, Box::new(|error| panic!("{error}"))).unwrap()
 }
 
-/// The same on a disk that may have rotted.
+/// Like `open_journal`, for a disk that may be corrupt.
 pub(crate) fn open_journal_or(
     disk: &FaultyDisk,
     options: JournalOptions,
@@ -53,7 +53,7 @@ pub(crate) fn open_journal_or(
     Ok(journal)
 }
 
-/// Steps the writer; a sync takes what the seed says.
+/// Steps the writer. The duration of each sync is drawn from the seed.
 async fn drive(mut writer: SteppedWriter, rung: Arc<Notify>) {
     let mut is_idle = false;
     loop {
@@ -69,14 +69,14 @@ async fn drive(mut writer: SteppedWriter, rung: Arc<Notify>) {
     }
 }
 
-/// `SKEIN_SEEDS=from..to`, or a few.
+/// The seeds to run: `SKEIN_SEEDS=from..to` if set, otherwise the first `few`.
 pub(crate) fn seeds(few: u64) -> std::ops::Range<u64> {
     let Ok(given) = std::env::var("SKEIN_SEEDS") else { return 0..few };
     let (from, to) = given.split_once("..").expect("SKEIN_SEEDS is FROM..TO");
     from.parse().expect("a number")..to.parse().expect("a number")
 }
 
-/// Says how to see a failure again.
+/// Guard that prints the command to reproduce a failure when a test panics.
 pub(crate) struct Replay(pub(crate) u64, pub(crate) &'static str);
 
 impl Drop for Replay {

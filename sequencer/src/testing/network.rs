@@ -1,7 +1,8 @@
-//! The network between simulated machines: messages are late, and ways may be cut.
+//! The simulated network, with message delays and partitions.
 //!
-//! What always holds: what is sent over one stream of appends, or proposed from one node to another, arrives in its order. What shards
-//! ask of each other may arrive once more, much later, at whoever leads by then: as when the one that asked has lost the lead long ago.
+//! Invariants: messages on one append stream, and proposals from one node to another, arrive in order. Effects and
+//! their acknowledgements may arrive again much later, at whichever node leads by then, as if from a long-deposed
+//! leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,14 +28,14 @@ use crate::runtime::{self, Machine, Simulation};
 use crate::shard::{CleanShards, Hold, PendingReason, Replicas};
 use crate::{Clock, Command};
 
-/// Appends on their way to one replica.
+/// Maximum appends in flight to one replica.
 const IN_FLIGHT: usize = 4;
 
-/// The nodes that have power, and the ways between them.
+/// The powered-on nodes and the links between them.
 #[derive(Default)]
 pub(crate) struct Net {
     lives: Mutex<BTreeMap<NodeId, Life>>,
-    /// Ways on which nothing passes.
+    /// The directed links that drop everything.
     pub(crate) cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
     /// Nodes that do not know the request to hold effects, like those of the first release.
     pub(crate) without_holds: Mutex<BTreeSet<NodeId>>,
@@ -42,26 +43,26 @@ pub(crate) struct Net {
 
 /// A node from power on until power off.
 struct Life {
-    /// Where its replicas are reached.
+    /// Its replica registry.
     replicas: Replicas,
-    /// What it says that the time is.
+    /// The clock that it reports to peers.
     clock: Arc<dyn Clock>,
-    /// Dropped with it: what is connected to it breaks.
+    /// Dropped at power-off, which breaks connections to the node.
     connected: watch::Sender<()>,
 }
 
 impl Net {
-    /// A node is reached from now on.
+    /// Makes a node reachable.
     pub(crate) fn begin(&self, node: NodeId, replicas: Replicas, clock: Arc<dyn Clock>) {
         self.lives.lock().insert(node, Life { replicas, clock, connected: watch::channel(()).0 });
     }
 
-    /// A node is gone.
+    /// Makes a node unreachable.
     pub(crate) fn end(&self, node: NodeId) {
         self.lives.lock().remove(&node);
     }
 
-    /// A message passes, late, or is lost.
+    /// Delays a message, and loses it if the link is cut.
     async fn pass(&self, from: NodeId, to: Replica) -> Result<(), RpcError> {
         let rare = Simulation::draw().is_multiple_of(50);
         let late_us = Simulation::draw() % if rare { 80_000 } else { 2_000 };
@@ -79,7 +80,7 @@ impl Net {
         lives.get(&to.node).map(|life| life.replicas.clone()).ok_or_else(|| unreachable(to, "it has no power"))
     }
 
-    /// Ends with this life of a node.
+    /// Completes when the node next loses power.
     fn breaks(&self, to: Replica) -> impl Future<Output = ()> + Send + use<> {
         let connected = self.lives.lock().get(&to.node).map(|life| life.connected.subscribe());
         async move {
@@ -90,10 +91,10 @@ impl Net {
     }
 }
 
-/// A proposal on its way, and where its answer goes.
+/// A proposal in transit, with its response channel.
 type Sent = (Replica, Bytes, oneshot::Sender<Result<Bytes, RpcError>>);
 
-/// One node's way to the others.
+/// One node's transport.
 #[derive(Clone)]
 pub(crate) struct Wires {
     from: NodeId,
@@ -103,7 +104,7 @@ pub(crate) struct Wires {
 }
 
 impl Wires {
-    /// From a node to all others.
+    /// Creates the transport for node `from`.
     pub(crate) fn new(from: NodeId, net: Arc<Net>) -> Wires {
         Wires { from, net, proposals: Arc::default() }
     }
@@ -133,7 +134,7 @@ impl Wires {
         asked.boxed()
     }
 
-    /// Some effects come again when they are old, and nobody waits for their answer.
+    /// Randomly redelivers an effects proposal much later, ignoring the response.
     fn repeat_late(&self, to: Replica, proposal: &Bytes) {
         let is_of_shards = |command: &Command| matches!(command, Command::Effects { .. } | Command::AckEffects { .. });
         let is_repeated = match Forwarded::decode(proposal) {
@@ -149,13 +150,13 @@ impl Wires {
             Simulation::sleep(late).await;
             let everywhere: Vec<Replicas> = net.lives.lock().values().map(|life| life.replicas.clone()).collect();
             for replicas in everywhere {
-                // Whoever leads has it when this returns; the answer is for nobody.
+                // The leader has queued it by the time this returns, and nobody needs the response.
                 drop(replicas.propose(to.shard, proposal.clone()));
             }
         });
     }
 
-    /// Carries proposals to one node, one after the other; answers find back by themselves.
+    /// Delivers proposals to one node in order. Responses return independently.
     async fn carry(self, mut proposals: mpsc::UnboundedReceiver<Sent>) {
         while let Some((to, proposal, answer)) = proposals.recv().await {
             self.repeat_late(to, &proposal);

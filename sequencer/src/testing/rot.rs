@@ -1,13 +1,13 @@
-//! Disks that rot: a byte of what was durable changes while the power is off.
+//! Disk corruption: changes one durable byte while the power is off.
 //!
-//! The newest part of a journal is left alone: there rot cannot be told from a write that was torn, and a node that takes it for one
-//! comes back with a shorter memory than it had acknowledged, which is a fault of its own.
+//! The newest part of a journal is left alone, because corruption there looks like a torn write. A node that truncated
+//! it would restart without entries that it had acknowledged, which is a separate fault.
 
 use logstore::io::faulty::FaultyDisk;
 
 use crate::runtime::Simulation;
 
-/// Changes a byte of a segment or of a journal file; whether there was one.
+/// Flips a bit in a segment or journal file. Returns whether there was any data to corrupt.
 pub(crate) fn flip_somewhere(disk: &FaultyDisk) -> bool {
     let files = files(disk);
     let Some(path) = files.get((Simulation::draw() % files.len().max(1) as u64) as usize) else { return false };
@@ -21,7 +21,7 @@ pub(crate) fn flip_somewhere(disk: &FaultyDisk) -> bool {
     true
 }
 
-/// All there are, in one order.
+/// All segment and journal files, in a fixed order.
 fn files(disk: &FaultyDisk) -> Vec<String> {
     let handle = disk.handle();
     let within = |dir: &str| {

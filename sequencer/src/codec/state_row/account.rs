@@ -1,4 +1,4 @@
-//! The rows of an account: who it is and where it is signed in, the claim of its name, whom it knows.
+//! Encoding of account rows: the user and their sessions, name claims, and relations to other users.
 
 use std::sync::Arc;
 

@@ -1,7 +1,6 @@
-//! The values of a conversation's row: its head, what only a 1:1 or a group has, what was removed, where an import of it is, what a
-//! group says of itself.
+//! Encoding of a conversation's row: its head, 1:1 or group data, removals, import progress and group settings.
 //!
-//! What always holds: a row that says no more than an older version had a place for is written in that version.
+//! Invariant: a row that an older version can represent is written in that version.
 
 use std::sync::Arc;
 
@@ -18,7 +17,7 @@ use crate::codec::personal::read_draft;
 use crate::codec::removal::{put_retention, read_retention};
 use crate::state::{ConversationRow, DirectRow, Floor, GroupRow, Importing, Recalled, Upkeep};
 
-/// The parts of a row of version 4, each behind its number and ascending; 0 ends them.
+/// Tags of the optional parts of a version 4 row. Parts appear in ascending tag order, terminated by 0.
 const UPKEEP: u8 = 1;
 const IMPORT: u8 = 2;
 const SETTINGS: u8 = 3;
@@ -132,7 +131,7 @@ impl StateRow for ConversationRow {
                 0 => return f.fail("what a group says, in lists that ascend and are bounded"),
                 _ if part <= before => return f.fail("parts that ascend"),
                 UPKEEP => self.read_more(f)?,
-                // It is of what the part before has begun.
+                // The import state belongs to the upkeep, which the previous part created.
                 IMPORT if self.has_more() => self.read_import(f)?,
                 SETTINGS => self.settings = Some(Arc::new(read_settings(f)?)),
                 CHANGED if self.has_more() => {

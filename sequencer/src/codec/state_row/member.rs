@@ -1,4 +1,4 @@
-//! The row of a member: how far he has come, when he was there, what he keeps for himself.
+//! Encoding of a member's row: cursors, membership intervals and per-user settings.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::codec::field::{Fields, Sink};
 use crate::codec::{Malformed, group, personal};
 use crate::state::{Interval, MemberRow, PersonalRow, Role};
 
-/// The numbered part that says what a group keeps of its member.
+/// Tag of the part that holds a member's group-specific data.
 const IN_GROUP: u8 = 10;
 
 impl StateRow for MemberRow {
@@ -30,7 +30,7 @@ impl StateRow for MemberRow {
         out.u64(self.changed_at.0);
         out.list(&self.intervals, |out, interval| {
             out.u64(interval.join.0);
-            // No interval ends before record 2, so that 0 says that it is open.
+            // No interval ends before record 2, so 0 can mean an open interval.
             out.u64(interval.end.map_or(0, |end| end.0));
         });
     }
@@ -90,7 +90,8 @@ impl StateRow for MemberRow {
 
     fn read_parts(&mut self, f: &mut Fields<'_>) -> Result<(), Malformed> {
         let first = f.u64()?;
-        // Where nothing is numbered, phones were woken for some message.
+        // A row without tagged parts starts with a nonzero `woken` (the last message notified), so 0 marks a row with
+        // them.
         let has_numbered = first == 0;
         self.woken = SeqId(if has_numbered { f.u64()? } else { first });
         self.personal = f.option(personal::read_row)?.map(Arc::new);
@@ -104,7 +105,7 @@ impl StateRow for MemberRow {
     }
 }
 
-/// What came to be said of members later: parts, each behind its number, ascending, and a 0.
+/// Member fields added in later versions: tagged parts in ascending order, terminated by 0.
 impl MemberRow {
     fn has_numbered(&self) -> bool {
         self.in_group.is_some() || self.personal.as_ref().is_some_and(|row| row.has_parts())

@@ -1,4 +1,4 @@
-//! The rows a shard has of itself: where it is, what it has counted, what goes to other shards and came from them, what is to be erased.
+//! Encoding of a shard's own rows: its position, counters, outboxes and inboxes, and pending erasures.
 
 use bytes::BytesMut;
 use logstore::id::{Bucket, ConversationId, HistoryId, LogIndex, SegmentOrdinal, ShardId, TimeMs, UserId};
@@ -264,7 +264,7 @@ fn read_dropping_span(f: &mut Fields<'_>) -> Result<MergedSpan, Malformed> {
     Ok(MergedSpan { drops, heads_above, ..span })
 }
 
-/// Milliseconds and counter of an id that was given out.
+/// Reads the timestamp (ms) and counter of the last id issued.
 fn read_last_id(f: &mut Fields<'_>, per_ms: u16) -> Result<(u64, u16), Malformed> {
     let (ms, counter) = (f.counter()?, f.u16()?);
     if counter < per_ms { Ok((ms, counter)) } else { f.fail("a counter of ids within one ms") }

@@ -1,7 +1,8 @@
-//! How far a leader's journal has let go, and who is on the way to a later place.
+//! Tracks how far a leader's journal is purged, and which replicas are catching up from segments.
 //!
-//! What always holds: entries above what a replica is being caught up to count as lacked by it, for it would have to be caught up again
-//! without them; a replica that cannot keep up with what the journal has room for is no reason to keep them.
+//! Invariants: a replica that is catching up counts as needing the entries above its catch-up target, since without
+//! them it would have to catch up again. Entries are not kept for a replica that lags by more than the journal has room
+//! for.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,37 +11,37 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use logstore::id::{LogIndex, NodeId};
 use parking_lot::Mutex;
 
-/// Of one group.
+/// The purge position and catch-up targets of one Raft group.
 #[derive(Default)]
 pub(crate) struct Behind {
     let_go: AtomicU64,
     caught_up_to: Mutex<BTreeMap<NodeId, LogIndex>>,
 }
 
-/// As long as this lives, a replica is on its way.
+/// Guard that marks a replica as catching up until it is dropped.
 pub(crate) struct OnItsWay {
     behind: Arc<Behind>,
     node: NodeId,
 }
 
 impl Behind {
-    /// The journal is to let go of entries up to `upto`.
+    /// Records that the journal is about to be purged up to `upto`.
     pub(crate) fn lets_go(&self, upto: LogIndex) {
         self.let_go.fetch_max(upto.0, Ordering::Relaxed);
     }
 
-    /// Whether a replica whose log ends here lacks what is to go.
+    /// Whether a replica whose log ends at `last` lacks entries that are being purged.
     pub(crate) fn is_too_far(&self, last: LogIndex) -> bool {
         last.0 < self.let_go.load(Ordering::Relaxed)
     }
 
-    /// A replica is being brought to this entry.
+    /// Records that a replica is catching up to `upto`.
     pub(crate) fn catches_up(self: &Arc<Self>, node: NodeId, upto: LogIndex) -> OnItsWay {
         self.caught_up_to.lock().insert(node, upto);
         OnItsWay { behind: self.clone(), node }
     }
 
-    /// Up to where a replica will need nothing of the log whose own ends at `last`.
+    /// The index up to which a replica whose log ends at `last` needs no entries.
     pub(crate) fn needs_above(&self, node: NodeId, last: LogIndex) -> LogIndex {
         self.caught_up_to.lock().get(&node).map_or(last, |upto| last.max(*upto))
     }

@@ -1,4 +1,4 @@
-//! A replica that lacks entries which nobody has any more is caught up by segments.
+//! Replica catch-up: sends segments to a replica that lacks entries that have been purged.
 //!
 //! ```text
 //!   leader                                          replica
@@ -10,8 +10,12 @@
 //!                                    ◀──────────    time, or nothing any more
 //! ```
 //!
-//! What always holds: the replica says what comes next, so that what broke goes on where it was, and what has arrived whole is not sent
-//! again; the leader's files stay as long as it sends them; what a message asks for that takes long is answered with "time", and asked for again.
+//! Invariants:
+//!
+//! - The replica decides what is sent next, so an interrupted transfer resumes where it stopped and a complete segment
+//!   is not sent again.
+//! - The leader keeps its files for as long as it is sending them.
+//! - A message that starts slow work is answered with `Wants::Time`, and the leader asks again.
 
 mod behind;
 mod receive;
@@ -26,42 +30,42 @@ pub(crate) use behind::Behind;
 pub(crate) use receive::{Receiving, receive};
 pub(crate) use send::send;
 
-/// What a leader says.
+/// A catch-up message from the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Sent {
-    /// These segments are to be the replica's.
+    /// Offers the segments that the replica should have.
     Offer {
-        /// Of who leads.
+        /// The leader's vote.
         vote: RaftVote,
-        /// As its file is.
+        /// The leader's manifest, as stored on disk.
         manifest: Bytes,
     },
-    /// Bytes of one of them.
+    /// A chunk of one segment.
     Piece {
-        /// Of this one.
+        /// The segment.
         segment: Identity,
-        /// From here on.
+        /// The offset to start from.
         at: u64,
-        /// At least one.
+        /// The chunk, which is never empty.
         bytes: Bytes,
     },
 }
 
-/// What a replica wants next.
+/// The replica's response: its next request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wants {
-    /// To be offered the same again soon: it is at work.
+    /// The replica is busy. The leader should repeat the offer soon.
     Time,
-    /// Bytes of a segment.
+    /// Requests a chunk of a segment.
     Piece {
-        /// Of this one.
+        /// The segment.
         segment: Identity,
-        /// From here on.
+        /// The offset to start from.
         at: u64,
     },
-    /// Nothing: it has all of it, or follows a higher vote than the leader's.
+    /// The replica needs nothing more: it has everything, or has seen a higher vote than the leader's.
     Nothing {
-        /// The replica's.
+        /// The replica's vote.
         vote: RaftVote,
     },
 }

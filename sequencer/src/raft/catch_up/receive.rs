@@ -1,7 +1,8 @@
-//! The replica's half: asks for the segments that are not here, and has Raft install them when all are.
+//! The replica's side of catch-up: requests the missing segments, then has Raft install them.
 //!
-//! What always holds: one task does it, one message at a time; a segment counts once it is synced and verified to the last byte; nothing of
-//! the shard changes before all of them do. What arrived in an earlier life of the node is asked for again.
+//! Invariants: one task handles one message at a time. A segment counts as received only once it is synced and fully
+//! verified. The shard does not change until all segments are received. Anything received before a restart is requested
+//! again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,19 +23,19 @@ use crate::shard::WithoutMerges;
 use crate::shard::core::ShardCore;
 use crate::{Error, Result};
 
-/// An answer takes no longer than this: what does goes on by itself.
+/// Maximum time to respond. Slower work continues in the background.
 const ANSWER_WITHIN: Duration = Duration::from_millis(200);
-/// After something went wrong, say a segment that is not what it was said to be, nothing is asked for during this.
+/// Pause after a failure, such as a segment that fails verification, before anything is requested again.
 const REST: Duration = Duration::from_secs(5);
 
 type Asked = (Sent, oneshot::Sender<Wants>);
 
-/// The way to the task.
+/// A handle to the receiving task.
 #[derive(Clone)]
 pub(crate) struct Receiving(mpsc::Sender<Asked>);
 
 impl Receiving {
-    /// What the replica wants next.
+    /// Handles a message from the leader and returns the replica's next request.
     pub(crate) async fn take(&self, sent: Sent) -> Wants {
         let (answer, answered) = oneshot::channel();
         if self.0.try_send((sent, answer)).is_err() {
@@ -45,13 +46,13 @@ impl Receiving {
     }
 }
 
-/// Takes what leaders send as long as anybody has the way to it.
+/// Spawns the receiving task, which runs until its last handle is dropped.
 pub(crate) fn receive(core: Arc<ShardCore>, journal: Journal, raft: Raft) -> Receiving {
     let (way, mut arrives) = mpsc::channel::<Asked>(1);
     let mut replica = Replica { core, journal, raft, offer: None, arriving: None, arrived: Vec::new(), rests: None };
     runtime::spawn(async move {
         while let Some((sent, answer)) = arrives.recv().await {
-            // Who asked may have given up: the same is asked again.
+            // The caller may have timed out. The leader then asks again.
             let _ = answer.send(replica.take(sent).await);
         }
     });
@@ -62,10 +63,10 @@ struct Replica {
     core: Arc<ShardCore>,
     journal: Journal,
     raft: Raft,
-    /// The last one, and of whom.
+    /// The latest offer, with its leader's vote.
     offer: Option<(RaftVote, Arc<Manifest>)>,
     arriving: Option<Arriving>,
-    /// Whole and verified, and without names yet.
+    /// Segments that are complete and verified but do not have their final names yet.
     arrived: Vec<SegmentInfo>,
     rests: Option<Instant>,
 }
@@ -85,7 +86,7 @@ impl Replica {
         };
         wants.unwrap_or_else(|error| {
             if let Error::Log(error @ logstore::Error::Io { operation: "sync", .. }) = &error {
-                // As everywhere: what the next sync says is not to be believed.
+                // As everywhere, a failed sync is fatal, because the result of the next one cannot be trusted.
                 self.journal.fail(error);
             }
             tracing::warn!(shard = self.core.shard().0, %error, "segments of the leader cannot be taken now: asked for again");
@@ -137,7 +138,7 @@ impl Replica {
         Ok(Wants::Piece { segment: first.identity, at: 0 })
     }
 
-    /// What is to be the shard's and is not here.
+    /// The offered segments that are not present locally.
     fn lacking(&self, manifest: &Manifest) -> Result<Vec<SegmentInfo>> {
         let ours = self.core.read().1.sealed().clone();
         let brought = ours.manifest().brought_to(manifest)?;
@@ -148,7 +149,7 @@ impl Replica {
     async fn install(&mut self, vote: RaftVote, manifest: Arc<Manifest>) -> Result<Wants> {
         let _until_installed = WithoutMerges::begin(&self.core).await;
         if !self.lacking(&manifest)?.is_empty() {
-            // A merge has ended meanwhile.
+            // A compaction finished in the meantime.
             return Ok(Wants::Time);
         }
         let meta = self.meta(&vote, &manifest)?;
@@ -162,7 +163,8 @@ impl Replica {
         Ok(Wants::Nothing { vote: now })
     }
 
-    /// What Raft is told of the segments. It takes what no leader can have for a defect of its own, and panics.
+    /// Builds the snapshot metadata for Raft. Rejects anything that no leader could have sent, because Raft would treat
+    /// it as an internal bug and panic.
     fn meta(&self, vote: &RaftVote, manifest: &Manifest) -> Result<SnapshotMetaOf<TypeConfig>> {
         let checkpoint = manifest.checkpoint().and_then(|sealed| Checkpoint::decode(&sealed.state));
         let is_possible =
@@ -173,7 +175,7 @@ impl Replica {
         Ok(SnapshotMetaOf::<TypeConfig> { last_log_id: Some(sealed), last_membership: membership })
     }
 
-    /// Nothing is on its way any more; what arrived in vain goes.
+    /// Ends the transfer and deletes the received files that were not used.
     async fn forget(&mut self) -> Result<()> {
         let unfinished = self.arriving.take().map(|arriving| arriving.info().clone());
         let left: Vec<_> = self.arrived.drain(..).chain(unfinished).collect();
@@ -182,7 +184,7 @@ impl Replica {
         self.work(move || left.iter().try_for_each(|info| Arriving::forget(&*disk, info))).await
     }
 
-    /// Off the async workers.
+    /// Runs blocking work off the async workers.
     async fn work<T: Send + 'static>(&self, work: impl FnOnce() -> logstore::Result<T> + Send + 'static) -> Result<T> {
         let stopping = |_| Error::Raft { shard: self.core.shard(), what: "the node is stopping".to_string() };
         Ok(runtime::blocking(work).await.map_err(stopping)??)

@@ -1,7 +1,7 @@
-//! The leader's half: gives the replica what it asks for, until it asks for nothing.
+//! The leader's side of catch-up: sends what the replica requests until it needs nothing more.
 //!
-//! What always holds: one piece is on its way at a time, and one is in memory; the set of segments is held, so that its files stay whatever
-//! is sealed or merged meanwhile.
+//! Invariants: only one chunk is in flight and in memory at a time. The segment set is held throughout, so its files
+//! survive any seal or compaction in the meantime.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,14 +15,15 @@ use crate::raft::network::{Replica, RpcError, Transport, unreachable};
 use crate::raft::types::RaftVote;
 use crate::runtime;
 
-/// Bytes of a piece: a message is never larger than a few of them, and a file is read in few reads.
+/// Chunk size. It keeps a message within a small multiple of this, while a file still takes few reads.
 const PIECE_BYTES: usize = 512 << 10;
-/// Before a replica that is at work is asked again.
+/// Delay before a busy replica is asked again.
 const AGAIN: Duration = Duration::from_millis(100);
-/// How long one answer may take, the turns of a node's other shards included. A replica answers soon, whatever it is at.
+/// Timeout for one response, including the wait behind the node's other shards. A replica responds quickly even when it
+/// is busy.
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 
-/// Brings a replica to where these segments end; gives its vote.
+/// Brings a replica up to the end of these segments, and returns its vote.
 pub(crate) async fn send(
     transport: &dyn Transport,
     to: Replica,

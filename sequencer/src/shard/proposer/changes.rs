@@ -1,7 +1,8 @@
-//! What a change of a group has to know of its members before it is proposed: the answer of an earlier attempt, or who gets the group.
+//! Member lookups needed before a group change is proposed: the result of an earlier attempt, or the group's next
+//! owner.
 //!
-//! What always holds: what is in memory is looked at on the spot; a read of a file never holds up the proposer; what is under way
-//! for one change is asked for once. Apply goes on meanwhile; what it changes it checks itself.
+//! Invariants: rows in memory are read at once, and file reads never block the proposer. Each change has at most one
+//! lookup in progress. Apply continues meanwhile, and itself checks anything that it may have changed.
 
 use std::sync::Arc;
 
@@ -16,27 +17,28 @@ use crate::shard::proposer::{News, Proposer};
 use crate::state::{Brought, HeirSearch, Look};
 use crate::{GroupChange, Outcome, Refusal, Result, Stored};
 
-/// Members looked at under one lock when a group's owner leaves: apply waits for some 100 us.
+/// Members scanned per lock when a group's owner leaves. This blocks apply for about 100 us.
 const HEIR_ROWS_PER_STEP: usize = 1024;
 
-/// What was found.
+/// The result of a lookup.
 #[derive(Clone, Debug)]
 pub(super) enum Found {
-    /// The change was accepted before: its answer.
+    /// The change was accepted before, with this result.
     Repeated(std::result::Result<Outcome, Refusal>),
-    /// Who gets the group if its owner leaves by the change; 0: nobody.
+    /// The group's next owner if the change removes the current one, or 0 for none.
     Heir(UserId),
 }
 
-/// The reads of one proposer.
+/// The member lookups of one proposer.
 #[derive(Default)]
 pub(super) struct Changes {
-    /// What is read now, and what was found and not fetched yet. Each holds back a command, whose number is bounded.
+    /// Lookups in progress (`None`) and results not yet collected. Each holds back one command, so their number is
+    /// bounded.
     reads: HashMap<OldId, Option<std::result::Result<Found, Capacity>>>,
 }
 
 impl Changes {
-    /// What there is to know of a change; `accepted`: what an earlier attempt under its id has become.
+    /// Looks up what a change needs. `accepted` is the result of an earlier attempt with the same id, if any.
     pub(super) fn find(
         &mut self,
         core: &Arc<ShardCore>,
@@ -61,14 +63,14 @@ impl Changes {
         Err(NotNow::Wait)
     }
 
-    /// A read has ended; whoever waits for it asks again.
+    /// Stores a finished lookup's result, for the waiting command to collect.
     pub(super) fn read(&mut self, id: OldId, answer: std::result::Result<Found, Capacity>) {
         if let Some(read) = self.reads.get_mut(&id) {
             *read = Some(answer);
         }
     }
 
-    /// Nobody waits any more.
+    /// Discards all lookups, because no command waits for them any more.
     pub(super) fn forget(&mut self) {
         self.reads.clear();
     }
@@ -89,7 +91,7 @@ fn try_look<T>(core: &ShardCore, look: impl FnOnce(&Look<'_>) -> T) -> Option<T>
     core.try_look(&mut Brought::default(), |state, _| look(state)).ok()
 }
 
-/// Looks below memory, too, and tells the proposer.
+/// Spawns a lookup that may read files, and notifies the proposer of its result.
 fn read(
     core: Arc<ShardCore>,
     proposer: Arc<Proposer>,

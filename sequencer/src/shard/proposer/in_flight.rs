@@ -1,7 +1,7 @@
-//! An entry on its way: from the hand-over to Raft until its outcomes are given to whoever proposed them.
+//! An entry in flight, from its submission to Raft until its outcomes are returned to the callers.
 //!
-//! What always holds: the proposer hears what an outcome means for a pipeline before anybody is told the outcome;
-//! an entry that Raft drops is refused like one that it refuses.
+//! Invariants: the proposer learns an outcome's effect on a pipeline before any caller gets that outcome. An entry that
+//! Raft drops is treated like one that it refuses.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,14 +26,14 @@ pub(super) struct InFlight {
 
 /// A message of the entry that may be refused for now.
 pub(super) struct Undecided {
-    /// Its place in the entry.
+    /// Its position in the entry.
     pub(super) index: usize,
     pub(super) slot: PipelineSlot,
     pub(super) conversation: ConversationId,
 }
 
 impl InFlight {
-    /// An entry about to be handed over.
+    /// Tracks an entry that is about to be submitted.
     pub(super) fn new(
         proposer: Arc<Proposer>,
         tickets: Vec<Ticket>,
@@ -45,7 +45,7 @@ impl InFlight {
         InFlight { proposer, tickets, payload, undecided, refused_in_term }
     }
 
-    /// Raft has applied the entry, or will not.
+    /// Called when Raft has applied or refused the entry.
     pub(super) fn complete(mut self, result: WriteResult) {
         let batch = result.ok().and_then(|done| done.data.batch);
         match batch {
@@ -91,7 +91,8 @@ impl InFlight {
         }
     }
 
-    /// Place in the entry, slot and conversation of every message that has a pipeline. Rare: the payload is decoded for it.
+    /// The position, slot and conversation of every pipelined message in the entry. This decodes the payload, so it is
+    /// only for rare cases.
     fn pipelines(&self) -> impl Iterator<Item = (usize, PipelineSlot, ConversationId)> {
         let slots = self.tickets.iter().flat_map(|ticket| {
             let slots = ticket.slots();
@@ -117,7 +118,7 @@ fn may_turn_out_otherwise(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Refused(refusal) if refusal.may_turn_out_otherwise())
 }
 
-/// Apply could not read its own entry: a defect, but everybody is answered.
+/// Apply could not decode the entry. That is a bug, but every caller still gets a response.
 fn malformed(ticket: Ticket) {
     let count = ticket.commands();
     ticket.answer(std::iter::repeat_n(Ok(Outcome::Refused(Refusal::Malformed)), count));

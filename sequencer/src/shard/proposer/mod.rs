@@ -1,8 +1,13 @@
-//! The proposer of one shard: makes entries of what has queued, as long as this node leads.
+//! A shard's proposer: batches queued commands into entries while this node is the leader. One task per shard does the
+//! work ([`task`]); this file is its queue and handle.
 //!
-//! What always holds: proposals keep their order; a proposal is refused for capacity only before any of its commands is
-//! in an entry, at once and never by waiting; at most `entries_in_flight` entries are on their way; every proposal is
-//! answered once. One task a shard does it all ([`task`]); this file is the door to it.
+//! Invariants:
+//!
+//! - Proposals keep their order.
+//! - A proposal is refused for lack of capacity only before any of its commands is in an entry, and at once rather than
+//!   by waiting.
+//! - At most `entries_in_flight` entries are in flight.
+//! - Every proposal is answered exactly once.
 
 mod changes;
 mod in_flight;
@@ -29,7 +34,7 @@ use crate::{Command, encoded_len};
 pub use pause::Pause;
 pub(crate) use task::ProposerTask;
 
-/// Closed connections that may wait for an idle task to have something to do: beyond, it is woken to forget them.
+/// Once this many closed connections are pending, an idle task is woken to forget them.
 const NEWS_MAX: usize = 1024;
 
 /// Bounds of one proposer.
@@ -39,15 +44,15 @@ pub(crate) struct ProposerLimits {
     pub(crate) entries_in_flight: usize,
     pub(crate) queue_commands_max: usize,
     pub(crate) queue_bytes_max: usize,
-    /// Bytes of entries that are in no segment, beyond which commands of clients are refused.
+    /// Bytes of unsealed entries above which client commands are refused.
     pub(crate) unsealed_bytes_max: u64,
 }
 
-/// Where proposals go in.
+/// The handle through which proposals are queued.
 pub(crate) struct Proposer {
     limits: ProposerLimits,
     queue: Mutex<Queue>,
-    /// Appends look at it, too: there is more to come while it is not 0.
+    /// Shared with the append stream, which expects another entry while this is nonzero.
     queued_commands: Arc<AtomicUsize>,
     queued_bytes: AtomicUsize,
     in_flight: AtomicUsize,
@@ -58,7 +63,7 @@ pub(crate) struct Proposer {
     wake: Notify,
     news: Mutex<Vec<News>>,
     refused: metrics::Counter,
-    /// What is said when it is closed.
+    /// The error returned once the proposer is closed.
     closed: Capacity,
 }
 
@@ -68,7 +73,7 @@ struct Queue {
     closed: bool,
 }
 
-/// A proposal in the queue, and what it counts for there.
+/// A queued proposal, with the bytes that it is charged for.
 struct Queued {
     commands: Vec<Command>,
     slots: Vec<PipelineSlot>,
@@ -76,27 +81,27 @@ struct Queued {
     bytes: usize,
 }
 
-/// What the task has to hear before it takes another message.
+/// Events that the task must process before it accepts another message.
 enum News {
     /// The outcome of a message that may have been refused for now is final.
     Decided(PipelineSlot, ConversationId),
-    /// Nothing more of the slot's epoch may be taken.
+    /// The slot's epoch has ended, so none of its later messages may be accepted.
     Ended(PipelineSlot, ConversationId),
     /// The connection is closed.
     Closed(ConnectionId),
-    /// An old id was looked for in segments; the connection's commands wait for it.
+    /// A segment lookup of an old id, for which the connection's commands are waiting, has finished.
     LookedUp(OldId, ConnectionId, Result<LookedUp, Capacity>),
-    /// Members' rows were looked at for a change of a group, which waits for it.
+    /// A member lookup, for which a group change is waiting, has finished.
     FoundOfChange(OldId, ConnectionId, Result<Found, Capacity>),
 }
 
 impl Proposer {
-    /// An open door; run a [`ProposerTask`] behind it.
+    /// Creates an open proposer. A [`ProposerTask`] must run to serve it.
     pub(crate) fn new(limits: ProposerLimits, queued_commands: Arc<AtomicUsize>) -> Arc<Proposer> {
         Proposer::closing_with(limits, queued_commands, Capacity::NotLeading)
     }
 
-    /// A door that stays closed.
+    /// Creates a proposer that refuses everything as read-only.
     pub(crate) fn reads_only() -> Arc<Proposer> {
         let limits = ProposerLimits {
             entry_bytes_max: 0,
@@ -168,7 +173,7 @@ impl Proposer {
         }
     }
 
-    /// Forgets what is known of a closed connection's pipelines, when the task next has something to do.
+    /// Drops a closed connection's pipeline state when the task next runs.
     pub(crate) fn forget(&self, connection: ConnectionId) {
         let waiting = {
             let mut news = self.news.lock();
@@ -213,7 +218,7 @@ impl Proposer {
         self.queued_bytes.fetch_sub(counted.bytes, Ordering::Relaxed);
     }
 
-    /// A task that is busy, or waits for an entry to come back, looks at the queue by itself.
+    /// Wakes the task only if it is idle. When it is busy or waiting for an entry, it checks the queue by itself.
     fn wake_if_idle(&self) {
         if self.idle.swap(false, Ordering::SeqCst) {
             self.wake.notify_one();

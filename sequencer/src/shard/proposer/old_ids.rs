@@ -1,8 +1,8 @@
-//! Looks up message ids that have left the dedup window: among those still in memory, else in sealed segments.
+//! Looks up message ids that have left the dedup window: first among those still in memory, then in segments.
 //!
-//! What always holds: an answer speaks of one moment (the last Seal, the ids in memory and the segments are taken in one
-//! look at the shard), so that apply can judge whether it still holds; a read of a file never holds up the proposer; what
-//! is under way for one id is asked for once.
+//! Invariants: a result describes one moment, because the last `Seal`, the ids in memory and the segments come from one
+//! view of the shard. Apply can therefore check whether it still holds. File reads never block the proposer, and each
+//! id has at most one lookup in progress.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::shard::proposer::{News, Proposer};
 use crate::state::SKEW_MS;
 use crate::{Error, Stored};
 
-/// Names a message once.
+/// A message's idempotency key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct OldId {
     pub(super) conversation: ConversationId,
@@ -27,21 +27,21 @@ pub(super) struct OldId {
     pub(super) id: ClientMsgId,
 }
 
-/// What became of an earlier attempt.
+/// The result of looking for an earlier attempt.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LookedUp {
-    /// The last Seal that was looked under; 0: there was no need to look.
+    /// The last `Seal` that the lookup covered. 0 if no lookup was needed.
     pub(super) checked_upto: u64,
     /// The earlier attempt, if there was one.
     pub(super) found: Option<(Stored, BodyHash)>,
 }
 
-/// Why there is no answer now.
+/// The reason why a lookup has no result yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NotNow {
     /// A segment is being read: [`News::LookedUp`] tells when to ask again.
     Wait,
-    /// Refused for this time.
+    /// The command is refused for now.
     Refused(Capacity),
 }
 
@@ -49,13 +49,13 @@ pub(super) enum NotNow {
 #[derive(Default)]
 pub(super) struct OldIds {
     limit: LookUpLimit,
-    /// What is read from segments now, and what was found and not fetched yet. Each holds back a command, whose number
+    /// Segment lookups in progress (`None`) and results not yet collected. Each holds back one command, so their number
     /// is bounded.
     reads: HashMap<OldId, Option<Result<LookedUp, Capacity>>>,
 }
 
 impl OldIds {
-    /// What became of an earlier attempt under this id.
+    /// Looks for an earlier attempt with this id.
     pub(super) fn look_up(
         &mut self,
         core: &ShardCore,
@@ -95,14 +95,14 @@ impl OldIds {
         Err(NotNow::Wait)
     }
 
-    /// A read has ended; whoever waits for it asks again.
+    /// Stores a finished lookup's result, for the waiting command to collect.
     pub(super) fn read(&mut self, id: OldId, answer: Result<LookedUp, Capacity>) {
         if let Some(read) = self.reads.get_mut(&id) {
             *read = Some(answer);
         }
     }
 
-    /// Nobody waits any more.
+    /// Discards all lookups, because no command waits for them any more.
     pub(super) fn forget(&mut self) {
         self.reads.clear();
     }
@@ -129,7 +129,7 @@ fn read(segments: Arc<SegmentSet>, proposer: Arc<Proposer>, id: OldId, connectio
     });
 }
 
-/// What a retry of a sealed record is told.
+/// The response to a retry of a sealed record, with that record's body hash.
 fn accepted(record: &SealedRecord) -> (Stored, BodyHash) {
     let SealedRecord { seq, server_msg_id, time, body_hash, .. } = *record;
     (Stored { seq, server_msg_id, time, duplicate: true }, body_hash)

@@ -1,6 +1,7 @@
-//! A proposer that makes no entry for a while.
+//! Pauses a proposer, so that it creates no entries.
 //!
-//! What always holds: it is as if as many entries were in flight as may be, so that proposals wait in their order, and no thread does.
+//! Invariant: the proposer behaves as if its in-flight limit were reached, so proposals wait in order and no thread
+//! blocks.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,12 +9,12 @@ use std::sync::atomic::Ordering;
 use super::Proposer;
 use crate::shard::Shard;
 
-/// Lasts until it is dropped.
+/// Guard that keeps a proposer paused until it is dropped.
 #[must_use]
 pub struct Pause(Arc<Proposer>);
 
 impl Shard {
-    /// What is proposed to this replica from now on waits: for who wants to see what others do beside a slow shard.
+    /// Makes proposals to this replica wait. Use it to observe how the rest of the system behaves next to a slow shard.
     pub fn pause(&self) -> Pause {
         self.proposer.in_flight.fetch_add(self.proposer.limits.entries_in_flight, Ordering::AcqRel);
         Pause(self.proposer.clone())

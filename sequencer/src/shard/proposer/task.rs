@@ -1,4 +1,4 @@
-//! The task behind a proposer's door: judges what has queued, makes entries of it and hands them to Raft.
+//! The proposer's task: checks queued commands, batches them into entries and submits those to Raft.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,9 +26,10 @@ use crate::shard::{Capacity, PipelineSlot};
 use crate::state::{AskedBy, asked_by, repeated as repeated_command};
 use crate::{BatchBuilder, Clock, Command, GroupChange, Level, Outcome, Refusal, Send, Stored, encoded_len};
 
-/// How often it is looked whether this node still leads, while nothing is heard of an entry.
+/// Interval for checking that this node is still the leader, while waiting to hear of an entry.
 const LOOK: Duration = Duration::from_millis(50);
-/// What is in flight when the door closes has so long: without a majority nothing becomes of it, until Raft stops and refuses it.
+/// Grace period for in-flight entries after closing. Without a majority they stay pending until Raft stops and refuses
+/// them.
 const CLOSING: Duration = Duration::from_secs(1);
 
 /// Runs one shard's proposer.
@@ -42,10 +43,10 @@ pub(crate) struct ProposerTask {
     old_ids: OldIds,
     changes: Changes,
     pending: VecDeque<Work>,
-    /// What waits for an undecided message of its connection, in order.
+    /// Commands waiting behind an undecided message of their connection, in order.
     held: HashMap<ConnectionId, VecDeque<Work>>,
     builder: BatchBuilder,
-    /// Why clients are refused for now: so much is not sealed that they have to wait, or entries of the log are lost.
+    /// The reason for refusing client commands, if any: too much unsealed data, or lost log entries.
     refusal: Option<Capacity>,
     closed: bool,
     handed_over: HandedOver,
@@ -56,11 +57,11 @@ pub(crate) struct ProposerTask {
 struct HandedOver {
     term: u64,
     entries: u64,
-    /// Those that came back refused.
+    /// The number of them that Raft refused.
     refused: Arc<AtomicU64>,
 }
 
-/// The entry being made.
+/// The entry being built.
 struct Making {
     builder: BatchBuilder,
     tickets: Vec<Ticket>,
@@ -69,10 +70,10 @@ struct Making {
     time: TimeMs,
 }
 
-/// What becomes of a command now.
+/// The decision about a command.
 enum Judgement {
     Take,
-    /// Into the entry, and nothing after it before it is decided.
+    /// Add it to the entry, and hold back its pipeline until it is decided.
     TakeUndecided,
     Answer(Answer),
     Hold,
@@ -105,8 +106,8 @@ impl ProposerTask {
         }
     }
 
-    /// Proposes until closed, then waits for what is in flight. What never got so far is refused. An entry costs several times what a message
-    /// does: whoever is about to send when there is something to do comes along.
+    /// Proposes until closed, then refuses what is still queued and waits for what is in flight. An entry costs several
+    /// times as much as a message, so the task yields after each wakeup to let other senders join the batch.
     pub(crate) async fn run(mut self) {
         loop {
             self.hear();
@@ -135,7 +136,7 @@ impl ProposerTask {
         self.proposer.in_flight.load(Ordering::Acquire) >= self.proposer.limits.entries_in_flight
     }
 
-    /// Sleeps until there is something to do; a proposal that came meanwhile is seen.
+    /// Sleeps until there is work, without missing a proposal that arrives just before.
     async fn rest(&mut self) {
         self.proposer.idle.store(true, Ordering::SeqCst);
         let quiet = self.proposer.queue.lock().waiting.is_empty();
@@ -176,14 +177,14 @@ impl ProposerTask {
         }
     }
 
-    /// What was held of a connection is judged again, before anything that came after it.
+    /// Requeues a connection's held commands, ahead of anything that arrived later.
     fn resume(&mut self, connection: ConnectionId) {
         for work in self.held.remove(&connection).unwrap_or_default().into_iter().rev() {
             self.pending.push_front(work);
         }
     }
 
-    /// Makes one entry of what is pending; `None` if nothing of it goes into the log now.
+    /// Builds one entry from the pending commands. `None` if none of them goes into the log now.
     fn make_entry(&mut self) -> Option<(Making, u64)> {
         let Some(term) = self.group.leading_term() else {
             self.refuse_all(Capacity::NotLeading);
@@ -201,7 +202,7 @@ impl ProposerTask {
         }
         self.refusal = self.refusal_of_clients();
         self.lead(term);
-        // A clock that has fallen behind the log's time would call ids fresh that apply must call undecided.
+        // A clock behind log time would treat ids as recent that apply treats as undecided.
         let time = self.clock.now().max(self.core.read().0.time());
         let mut entry = Making::new(std::mem::take(&mut self.builder), time, self.proposer.limits.entry_bytes_max);
         while let Some(work) = self.pending.pop_front() {
@@ -221,7 +222,7 @@ impl ProposerTask {
         Some((entry, term))
     }
 
-    /// In a new term nothing is known of pipelines, and nobody waits for decisions of an earlier one.
+    /// In a new term, clears the pipeline state and resumes the commands held for decisions of the earlier term.
     fn lead(&mut self, term: u64) {
         if self.pipelines.lead(term) {
             self.compare_times();
@@ -230,7 +231,8 @@ impl ProposerTask {
         }
     }
 
-    /// A log whose time is ahead stands still until the clock has caught up: ids look older than they are meanwhile, and are looked up.
+    /// Reports log time that is ahead of the clock. It then stands still until the clock catches up. Meanwhile ids look
+    /// older than they are, and need lookups.
     fn compare_times(&self) {
         let (shard, log_time) = (self.core.shard().0, self.core.read().0.time());
         let ahead_ms = self.clock.behind_ms(log_time).unwrap_or(0);
@@ -240,7 +242,7 @@ impl ProposerTask {
         metrics::gauge!("skein_log_time_ahead_seconds", "shard" => shard.to_string()).set(ahead_ms as f64 / 1000.0);
     }
 
-    /// Judges the commands of a work; gives back what did not fit into the entry.
+    /// Decides each command of `work`. Returns the remainder that did not fit in the entry.
     fn admit(&mut self, mut work: Work, entry: &mut Making) -> Option<Work> {
         while let Some((command, slot)) = work.next() {
             if !entry.fits(command) {
@@ -272,7 +274,7 @@ impl ProposerTask {
 
     fn refusal_of_clients(&self) -> Option<Capacity> {
         if self.journal.has_lost(self.core.shard()) {
-            // What is acknowledged from here on would be lost with what is.
+            // Anything acknowledged from now on would be lost along with the entries that already are.
             return Some(Capacity::Damaged);
         }
         (self.core.unsealed_bytes() > self.proposer.limits.unsealed_bytes_max).then_some(Capacity::NoSpace)
@@ -303,7 +305,8 @@ impl ProposerTask {
         }
     }
 
-    /// A message whose id is not well inside the dedup window: looked up if it is before it, and waited for.
+    /// Decides a message whose id is not well inside the dedup window. An older id is looked up, and the pipeline waits
+    /// for the outcome.
     fn judge_undecided(&mut self, send: &mut Send, slot: Option<PipelineSlot>) -> Judgement {
         match slot.map_or(Verdict::Take, |slot| self.pipelines.judge(slot, send.conversation)) {
             Verdict::Take => {}
@@ -331,7 +334,8 @@ impl ProposerTask {
         }
     }
 
-    /// A change of a group has no pipeline: it is looked up if its id is old, and an heir is sought if its owner leaves.
+    /// Decides a group change, which has no pipeline. Looks up its id if that is old, and finds a successor if the
+    /// owner is leaving.
     fn judge_change(&mut self, change: &mut GroupChange) -> Judgement {
         let id = OldId { conversation: change.group, sender: change.actor, id: change.request };
         let LookedUp { checked_upto, found } = match self.look_up(id, connection_of(None)) {
@@ -348,7 +352,7 @@ impl ProposerTask {
         }
     }
 
-    /// What names itself once and has no pipeline is looked up if its id is old.
+    /// Decides any other command. If it has an idempotency key that is old, the key is looked up.
     fn judge_named(&mut self, command: &mut Command) -> Judgement {
         let Some(AskedBy { sender, request, hash, .. }) = asked_by(command) else { return Judgement::Take };
         let Some((conversation, checked_upto)) = command.named() else { return Judgement::Take };
@@ -366,7 +370,7 @@ impl ProposerTask {
         self.old_ids.look_up(&self.core, &self.proposer, id, connection, self.clock.now())
     }
 
-    /// Hands an entry to Raft; it comes back through its callback.
+    /// Submits an entry to Raft. The result arrives through its callback.
     async fn hand_over(&mut self, entry: Making, term: u64) {
         let Making { mut builder, tickets, undecided, time, .. } = entry;
         let payload = builder.finish(time);
@@ -386,9 +390,9 @@ impl ProposerTask {
         self.see_it_appended(term).await;
     }
 
-    /// Among several voters Raft may refuse one entry (this node has not been heard of for a lease) and take the next one in the same
-    /// term (now it has): what follows a refused message of a pipeline must have heard of that before. So an entry is handed over
-    /// only when what became of the one before is known.
+    /// Waits until every submitted entry has been appended or refused. With several voters, Raft may refuse one entry
+    /// because the lease has lapsed, and accept the next in the same term once it is renewed. A pipeline must learn of
+    /// the refusal before its next message is submitted.
     async fn see_it_appended(&mut self, term: u64) {
         while !self.group.is_only_voter() && self.group.leading_term() == Some(term) {
             let HandedOver { entries, refused, .. } = &self.handed_over;
@@ -399,7 +403,7 @@ impl ProposerTask {
                 biased;
                 () = self.core.given_signal().notified() => {}
                 () = self.proposer.wake.notified() => {}
-                // Whether it still leads nobody tells.
+                // There is no signal for losing leadership, so poll.
                 () = runtime::sleep(LOOK) => {}
             }
         }
@@ -416,7 +420,8 @@ impl ProposerTask {
     }
 }
 
-/// What shards ask of each other, and what frees room, is never refused for want of room.
+/// Whether the command counts as a client's. Internal commands, and those that free space, are never refused for lack
+/// of space.
 fn is_of_client(command: &Command) -> bool {
     use Command::{AckEffects, Effects, Erase, Erased, Init, Merge, Probe, Redact, Seal, Trim};
     let frees_room = matches!(command, Erase { .. } | Erased { .. } | Merge { .. } | Redact(_) | Seal | Trim { .. });
@@ -428,7 +433,7 @@ fn connection_of(slot: Option<PipelineSlot>) -> ConnectionId {
     slot.map_or(ConnectionId(0), |slot| slot.connection)
 }
 
-/// What a command is told whose id was accepted before.
+/// Converts the result of a command whose id was accepted before.
 impl From<std::result::Result<Outcome, Refusal>> for Judgement {
     fn from(repeated: std::result::Result<Outcome, Refusal>) -> Judgement {
         Judgement::Answer(Ok(repeated.unwrap_or_else(Outcome::Refused)))
@@ -453,7 +458,8 @@ impl Making {
         self.builder.is_empty()
     }
 
-    /// Whether a work should be in this entry. One that would be whole in the next is not begun in this one.
+    /// Whether `work` belongs in this entry. A proposal that would fit whole in the next entry is not split to fill
+    /// this one.
     fn should_hold(&self, work: &Work) -> bool {
         self.is_empty() || self.builder.len() + work.counted().bytes <= self.bytes_max
     }
@@ -483,7 +489,7 @@ impl Making {
     }
 }
 
-/// What a message is told whose id was accepted before.
+/// The outcome for a message whose id was accepted before.
 fn repeated(send: &Send, stored: Stored, body_hash: BodyHash) -> Outcome {
     if send.body_hash == body_hash {
         Outcome::Sent(Stored { duplicate: true, ..stored })

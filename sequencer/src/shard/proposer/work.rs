@@ -1,7 +1,7 @@
-//! A proposal on its way into entries.
+//! Tracks one proposal while its commands are placed into entries.
 //!
-//! What always holds: every command of it is taken into an entry, answered, or held, exactly once and in order; it
-//! stays in one piece, answered without any gathering, unless something comes between.
+//! Invariants: each command is added to an entry, answered or held, exactly once and in order. Unless something splits
+//! it, the proposal stays whole and is answered without collecting partial results.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use crate::shard::answer::{Answer, Assembly, Reply, Ticket};
 use crate::shard::proposer::Queued;
 use crate::{Command, encoded_len};
 
-/// The commands of one proposal that are not behind us yet.
+/// A proposal whose commands from `at` onwards are still to be processed.
 pub(crate) struct Work {
     commands: Vec<Command>,
     slots: Vec<PipelineSlot>,
     at: usize,
-    /// What it counts for in the queue; what is held counts for itself.
+    /// Its charge against the queue limits. Held commands carry their own.
     counted: Counted,
     results: Results,
 }
@@ -29,7 +29,7 @@ pub(super) struct Counted {
 
 /// How the proposal will be answered.
 enum Results {
-    /// In one piece, so far: everything before `at` is in the entry being made.
+    /// As a whole, so far: every command before `at` is in the entry being built.
     Whole(Reply),
     /// Piece by piece.
     Pieces(Pieces),
@@ -37,7 +37,7 @@ enum Results {
 
 struct Pieces {
     assembly: Arc<Assembly>,
-    /// The command's place in the proposal; none: the same as in the work.
+    /// Each command's position in the proposal. Empty if that equals its position in this `Work`.
     positions: Vec<u32>,
     taken: Vec<u32>,
     taken_slots: Vec<PipelineSlot>,
@@ -50,13 +50,13 @@ impl Work {
         Work { commands, slots, at: 0, counted, results: Results::Whole(reply) }
     }
 
-    /// The next command and its slot; `None` when all are behind us.
+    /// The next command and its slot. `None` when all have been processed.
     pub(super) fn next(&mut self) -> Option<(&mut Command, Option<PipelineSlot>)> {
         let slot = self.slots.get(self.at).copied();
         self.commands.get_mut(self.at).map(|command| (command, slot))
     }
 
-    /// The next command went into the entry being made.
+    /// Records that the next command was added to the entry being built.
     pub(super) fn took(&mut self) {
         let (at, slot) = (self.at, self.slots.get(self.at).copied());
         if let Results::Pieces(pieces) = &mut self.results {
@@ -66,7 +66,7 @@ impl Work {
         self.at += 1;
     }
 
-    /// The next command is answered without the log.
+    /// Answers the next command without appending it.
     pub(super) fn answered(self, answer: Answer) -> Work {
         let mut work = self.in_pieces();
         if let Results::Pieces(pieces) = &work.results {
@@ -76,11 +76,11 @@ impl Work {
         work
     }
 
-    /// The next command waits: it becomes a work of its own.
+    /// Holds the next command by splitting it off. Returns the remainder and the held command.
     pub(super) fn held(self) -> (Work, Work) {
         let mut work = self.in_pieces();
         let Results::Pieces(pieces) = &work.results else { unreachable!("it was just cut") };
-        // What stands in for it is never looked at: everything before `at` is behind us.
+        // The placeholder is never read, because commands before `at` are done.
         let command = std::mem::replace(&mut work.commands[work.at], Command::Probe);
         let bytes = encoded_len(&command);
         let held = Work {
@@ -101,7 +101,8 @@ impl Work {
         (work, held)
     }
 
-    /// The entry being made is full: what is in it gets a ticket, the rest goes into the next one.
+    /// Splits the proposal at a full entry. Returns a ticket for the commands in it, and the remainder for the next
+    /// entry.
     pub(super) fn cut(self) -> (Option<Ticket>, Work) {
         let mut work = self.in_pieces();
         let ticket = match &mut work.results {
@@ -111,7 +112,7 @@ impl Work {
         (ticket, work)
     }
 
-    /// All commands are behind us.
+    /// Returns the final ticket, once all commands have been processed.
     pub(super) fn finish(self) -> Option<Ticket> {
         debug_assert_eq!(self.at, self.commands.len());
         match self.results {
@@ -120,7 +121,7 @@ impl Work {
         }
     }
 
-    /// What it counts for in the queue.
+    /// Its charge against the queue limits.
     pub(super) fn counted(&self) -> Counted {
         self.counted
     }

@@ -1,8 +1,8 @@
-//! The state store of a shard, kept up with its merged segments.
+//! Keeps a shard's state store up to date with its merged segments.
 //!
-//! What always holds: the store is as of the end of a segment that the manifest lists, or it is not believed: a mark that is ahead,
-//! or of another segment, means another life of the shard. It is only a cache: whatever goes wrong with it is said and costs
-//! time, never anything else: without it rows are read from the deltas of all segments.
+//! Invariants: the store is trusted only if its mark is the end of a segment in the manifest. A mark that is ahead, or
+//! names another segment, comes from another incarnation of the shard. The store is only a cache, so any failure is
+//! logged and costs nothing but time: without it, rows are read from the deltas of all segments.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -17,9 +17,9 @@ use crate::store::SealedRows;
 use crate::store::cache::{Mark, StateCache};
 use crate::{Error, Result};
 
-/// Makes the store absorb what was merged; states what it has absorbed. `before` is a manifest whose store may be believed, too:
-/// the one in force until a moment ago. Rows are read from the store as soon as it is as of one of the segments of `now`. Ends
-/// early with [`logstore::Error::Cancelled`] when `goes_on` says no.
+/// Applies the merged segments' deltas to the store, and returns the last seal that it covers. A store that matches
+/// `before`, the previous manifest, is also trusted. Rows are read from the store as soon as it matches a segment of
+/// `now`. Stops with [`logstore::Error::Cancelled`] when `goes_on` returns false.
 pub(super) fn follow(
     disk: &Arc<dyn Disk>,
     rows: &SealedRows,
@@ -40,7 +40,7 @@ pub(super) fn follow(
     }
 }
 
-/// The store, if there is one that can be believed.
+/// Opens the store, if there is one that matches the manifest.
 pub(super) fn believed(disk: &Arc<dyn Disk>, manifest: &Manifest, memory_bytes: usize) -> Result<Option<StateCache>> {
     if manifest.store_mark() == SegmentOrdinal(0) {
         return Ok(None);
@@ -100,7 +100,7 @@ fn absorb_all(
     Ok(mark)
 }
 
-/// The store as of the end of a segment that there is now, or of nothing.
+/// Returns a store that either matches the end of a current segment or is empty.
 fn settled(disk: &Arc<dyn Disk>, rows: &SealedRows, before: &Manifest, now: &Manifest) -> Result<Arc<StateCache>> {
     let shard = now.shard();
     if rows.has_lost_store() {
@@ -117,7 +117,7 @@ fn settled(disk: &Arc<dyn Disk>, rows: &SealedRows, before: &Manifest, now: &Man
     if is_of(before, &mark)
         && let Some(info) = ending_at(now, mark.ordinal)
     {
-        // What it has absorbed is the end of a larger segment now.
+        // The segment that it absorbed last is now the end of a larger one.
         store.rename_absorbed(info.identity.0)?;
         return Ok(store);
     }

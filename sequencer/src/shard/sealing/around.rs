@@ -1,8 +1,8 @@
-//! A shard as far as its segments are sound, for a node that reads around damage and changes nothing.
+//! Restores a shard from its intact segments, for read-only recovery mode.
 //!
-//! What always holds: the state is the one right after some Seal, whole. If a segment is left out whose rows the store has not
-//! absorbed, that is the Seal before it, and nothing newer is served. What is above the last Seal in the journal is applied only
-//! to the state that it was written for, with the dedup window that it needs.
+//! Invariants: the state is the complete state right after some `Seal`. If an unreadable segment has rows that the
+//! state store has not absorbed, that is the `Seal` before it, and nothing newer is served. Journal entries above the
+//! last `Seal` are applied only to the state they were written for, with the dedup window that they need.
 
 use std::sync::Arc;
 
@@ -17,16 +17,16 @@ use crate::raft::checkpoint::Checkpoint;
 use crate::state::{Rebuild, ShardState};
 use crate::store::cache::StateCache;
 
-/// What redb keeps in memory of a store that is read once from end to end.
+/// The size of redb's cache for a store that is scanned once.
 const STORE_MEMORY_BYTES: usize = 1 << 20;
 /// Bytes of rows that are read from a store at once.
 const SCAN_BYTES: usize = 1 << 20;
 
-/// What is sound of a shard's sealed part.
+/// The intact part of a shard's sealed data.
 pub(crate) struct Around {
     pub(crate) state: ShardState,
     pub(crate) sealed: Arc<SegmentSet>,
-    /// What is not, in words.
+    /// Descriptions of the parts that are not intact.
     pub(crate) damage: Vec<String>,
     /// Whether the state is as of the last Seal, so that the journal goes on where it ends.
     pub(crate) is_newest: bool,
@@ -34,8 +34,8 @@ pub(crate) struct Around {
     pub(crate) is_alone: bool,
 }
 
-/// Reads what there is. `disk` takes the changes that opening a store makes and forgets them. Reads files: not for async
-/// workers.
+/// Restores what is readable. `disk` must absorb and discard the writes made by opening a store. Reads files, so do not
+/// call it on an async worker.
 pub(crate) fn restore_around(disk: &Arc<dyn Disk>, shard: ShardId, cache: &Arc<BlockCache>) -> Around {
     let (sealed, found) = SegmentSet::open_around_damage(disk, shard, cache);
     let has_manifest = sealed.manifest().checkpoint().is_some() || found.is_empty();
@@ -102,7 +102,7 @@ fn prefix(shard: ShardId, sealed: &SegmentSet, mut damage: Vec<String>) -> Aroun
     Around { state, sealed, damage, is_newest: false, is_alone: true }
 }
 
-/// The rows of a store, and those of segments after what that has absorbed.
+/// Collects a store's rows, and those of the segments that it has not absorbed.
 fn rows_above(shard: ShardId, sealed: &SegmentSet, store: &StateCache) -> Result<Rebuild> {
     let mut rebuild = Rebuild::new(shard);
     add_deltas(&mut rebuild, sealed, SegmentOrdinal(store.mark().ordinal))?;
@@ -119,7 +119,7 @@ fn rows_above(shard: ShardId, sealed: &SegmentSet, store: &StateCache) -> Result
     }
 }
 
-/// The newest first.
+/// Adds the deltas of the segments above `after`, newest first.
 fn add_deltas(rebuild: &mut Rebuild, sealed: &SegmentSet, after: SegmentOrdinal) -> Result<()> {
     for segment in sealed.segments().iter().rev().take_while(|segment| segment.span().last > after) {
         for row in segment.delta_rows() {

@@ -1,8 +1,7 @@
-//! The content of a segment: the records of one generation, in the order of (bucket, conversation, seq_id).
+//! Produces a segment's content: the records of one generation, in (bucket, conversation, seq_id) order.
 //!
-//! What always holds: it is made from the frozen slots and the entries they point at, both of which never change; the
-//! entries of one generation are read once, in order, and kept meanwhile: as much as a generation may grow to before it
-//! is sealed.
+//! Invariants: the inputs are the frozen slots and the entries they point to, which never change. A generation's
+//! entries are read once, in order, and held in memory, which is bounded by the size at which a generation is sealed.
 
 use bytes::Bytes;
 use logstore::id::{LogIndex, SeqId, ShardId};
@@ -36,12 +35,12 @@ impl Entries {
         Ok(Entries { shard, after, payloads })
     }
 
-    /// None of a generation that is only beginning.
+    /// An empty list, for a generation that is just beginning.
     pub(super) fn begin(shard: ShardId, after: LogIndex) -> Entries {
         Entries { shard, after, payloads: Vec::new() }
     }
 
-    /// Adds the next entry's payload; nothing of an entry without commands.
+    /// Adds the next entry's payload, which is empty for an entry without commands.
     pub(super) fn push(&mut self, payload: Bytes) {
         self.payloads.push(payload);
     }

@@ -1,9 +1,11 @@
-//! What of the log's drops waits to be carried out in which segment, and the rules of a plan.
+//! Finds the segments that still hold removed data, and builds the drop rules for a compaction plan.
 //!
-//! Every Seal leaves notes in its segment's state delta of what was trimmed, recalled or erased since the one before: rows of
-//! their own, sorted, never in memory. What always holds: a plan names the Seal up to which notes count, and plans are carried out in the
-//! order of the log; so every replica finds the same notes, whenever it gets round to it: a segment that would mix notes from
-//! before and after that Seal can only come of a later plan.
+//! Each `Seal` writes notes into its segment's state delta, listing what was trimmed, recalled or erased since the
+//! previous one. The notes are separate sorted rows and are never held in memory.
+//!
+//! Invariant: a plan names the last `Seal` whose notes count, and plans run in log order. Every replica therefore finds
+//! the same notes whenever it runs the plan, because only a later plan can produce a segment that mixes notes from
+//! before and after that `Seal`.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -20,21 +22,21 @@ use crate::state::{Erasure, Key, Layout};
 use crate::store::Row;
 use crate::{Error, Result};
 
-/// Bytes of bodies looked at together.
+/// Bytes of bodies read per page.
 const LOOK_BYTES: usize = 256 << 10;
 
-/// A segment that holds what is to be dropped.
+/// A segment that holds data waiting to be dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Waiting {
     /// Its first seal.
     pub(crate) segment: SegmentOrdinal,
-    /// The log time at the Seal of the oldest note that waits.
+    /// The log time of the `Seal` with the oldest pending note.
     pub(crate) since: TimeMs,
-    /// Whether an erasure waits: it does not wait for company.
+    /// Whether an erasure is pending. An erasure does not wait to be batched with other removals.
     pub(crate) erasure: bool,
 }
 
-/// What one Seal, or several that were merged, say is to be dropped.
+/// A removal note from one `Seal`, or from several merged ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Note {
     Trimmed(ConversationId, SeqId),
@@ -107,7 +109,7 @@ pub(crate) fn waiting(
     let mut found = BTreeMap::<SegmentOrdinal, Waiting>::new();
     let mut users = BTreeMap::new();
     for noted in set.segments() {
-        // What a note speaks of was there before it; plans as of the Seal that left it have dropped it.
+        // A note refers only to data written before it, and plans as of its `Seal` have already dropped that data.
         let behind = |segment: &&Arc<Segment>| {
             segment.span().first <= noted.span().last && layout.drops_of(segment.span().first) < noted.span().last
         };
@@ -174,7 +176,7 @@ fn any_in_system_logs(segment: &Segment, of: &dyn Fn(&SealedRecord) -> bool) -> 
     Ok(false)
 }
 
-/// Whether a segment holds a body that a note says is to go.
+/// Whether a segment holds a body that the note removes.
 fn is_held(segment: &Segment, note: Note, users: &BTreeMap<UserId, Vec<ConversationId>>) -> Result<bool> {
     match note {
         Note::Trimmed(conversation, before) => {
@@ -224,7 +226,7 @@ pub(crate) fn any_kept(
     Ok(false)
 }
 
-/// What a segment's delta says is to be dropped.
+/// The removal notes in a segment's delta.
 fn notes(segment: &Arc<Segment>) -> impl Iterator<Item = Result<Note>> {
     rows(segment, [Key::first_note(), Key::after_notes()]).map(|row| match row? {
         (Key::Trimmed(_, conversation), Row::Trimmed(before)) => Ok(Note::Trimmed(conversation, before)),
@@ -234,7 +236,7 @@ fn notes(segment: &Arc<Segment>) -> impl Iterator<Item = Result<Note>> {
     })
 }
 
-/// The rows of a segment's delta from one key on that come before another.
+/// The rows of a segment's delta with keys from `first` up to but excluding `end`.
 pub(super) fn rows(segment: &Arc<Segment>, [first, end]: [Bytes; 2]) -> impl Iterator<Item = Result<(Key, Row)>> {
     let shard = segment.span().shard;
     let rows = segment.delta_rows_from(&first);

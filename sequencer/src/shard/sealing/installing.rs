@@ -1,14 +1,17 @@
-//! Segments of another replica take the place of what a shard has: it was away for so long that nobody has the entries any more that it
-//! lacks.
+//! Installs another replica's segments in place of a shard's own, after it was away for so long that the entries it
+//! lacks have been purged.
 //!
 //! ```text
 //!   arrived, synced, verified --> named, directory synced --> state read from them --> manifest synced --> the shard is what they hold
 //!                                                                                                          the journal lets go (Raft)
 //! ```
 //!
-//! What always holds: a crash at any step leaves what was there before or all of the new, and the rest is removed at the next start; no
-//! seal or merge of the shard is under way meanwhile, and what one of them was about to do for the old is not done to the new; whoever
-//! looks sees the old or the new, never a part of each.
+//! Invariants:
+//!
+//! - A crash at any step leaves either the old state or all of the new. Leftovers are removed at the next start.
+//! - No seal or merge of the shard runs meanwhile, and work that one had prepared for the old state is not applied to
+//!   the new.
+//! - Readers see either the old state or the new, never a mixture.
 
 use std::sync::Arc;
 
@@ -23,16 +26,16 @@ use crate::shard::core::ShardCore;
 use crate::store::SealedRows;
 use crate::{Error, Result};
 
-/// While this lives no merge of the shard ends, and one that is under way is given up.
+/// Guard that prevents the shard's merges from completing, and cancels any in progress.
 pub(crate) struct WithoutMerges(Arc<ShardCore>);
 
 impl WithoutMerges {
-    /// Begins when no seal or merge is under way.
+    /// Waits until no seal or merge is in progress, and returns the guard.
     pub(crate) async fn begin(core: &Arc<ShardCore>) -> WithoutMerges {
         core.sealing().awaits(true);
         let begun = WithoutMerges(core.clone());
         let core = core.clone();
-        // An error is that of a runtime that stops.
+        // This fails only if the runtime is stopping.
         let _ = runtime::blocking(move || drop(core.sealing().building.write())).await;
         begun
     }
@@ -44,8 +47,9 @@ impl Drop for WithoutMerges {
     }
 }
 
-/// Makes the shard what the segments of a manifest hold, which are here and reach further than anything applied. What may pass is tried
-/// again, for Raft would give the shard up; a sync that failed is final for the node, as in the journal.
+/// Replaces the shard's state with that of the manifest's segments, which must be present locally and reach beyond
+/// anything applied. Transient errors are retried, because Raft would otherwise stop the shard. A failed sync is fatal
+/// for the node, as in the journal.
 pub(crate) async fn install_segments(core: &Arc<ShardCore>, journal: &Journal, theirs: &Arc<Manifest>) -> Result<()> {
     let mut trouble = None;
     loop {
@@ -66,7 +70,7 @@ pub(crate) async fn install_segments(core: &Arc<ShardCore>, journal: &Journal, t
     }
 }
 
-/// The same once, reading and writing here.
+/// Makes one attempt to install, with blocking I/O on the calling thread.
 pub(super) fn install_now(core: &ShardCore, theirs: &Manifest) -> Result<()> {
     let _alone = core.sealing().building.write();
     let shard = core.shard();
@@ -78,7 +82,7 @@ pub(super) fn install_now(core: &ShardCore, theirs: &Manifest) -> Result<()> {
     let manifest = manifest.with_checkpoint_state(Bytes::from(checkpoint.encode_installed()))?;
     before.name_arrived(&manifest)?;
     let sealed = Arc::new(before.with(manifest)?);
-    // Read before anything is changed: what cannot be read leaves the shard as it is.
+    // Read the state before changing anything, so that a failure leaves the shard as it is.
     let state = restore::state(shard, &sealed, &Arc::new(SealedRows::new(sealed.clone(), 0)))?;
     sealed.store_after(&before)?;
     core.begin_anew(state, sealed, checkpoint);

@@ -1,16 +1,18 @@
-//! What the journal keeps of a shard although nobody here needs it: sealed entries, for other replicas that lack them, and for saves to
-//! come.
+//! Journal retention: keeps sealed entries that this node no longer needs, for lagging replicas and future backups.
 //!
-//! What always holds: the journal lets go no sooner than one Seal after the one that an entry was sealed by, so that whoever follows the tail
-//! can resume from the last `Seal` but one. More is kept only while files have a place for it: what lies in older ones
-//! goes within a second, before it would be copied or hold another shard back; a replica that lacks it then is caught up by segments. While
-//! something is being erased, on any shard, nothing is kept.
+//! Invariants:
+//!
+//! - An entry is purged no sooner than one `Seal` after the one that sealed it, so a tail reader can resume from the
+//!   second-to-last `Seal`.
+//! - More is kept only while the journal's files have room. Entries in older files are purged within a second, before
+//!   they would be copied or hold back another shard. A replica that still lacks them then catches up from segments.
+//! - Nothing extra is kept while an erasure is in progress on any shard.
 
 use logstore::id::LogIndex;
 
 use crate::shard::Shard;
 
-/// Lets the journal go of what nobody needs, but for what is to be kept.
+/// Purges the entries that are no longer needed, except those to be retained.
 pub(crate) async fn let_go(shard: &Shard) {
     let unneeded = shard.core.sealing().unneeded();
     let purged = shard.journal.shard_log(shard.id()).purged.map_or(LogIndex(0), |id| id.index);
@@ -27,14 +29,15 @@ pub(crate) async fn let_go(shard: &Shard) {
     }
 }
 
-/// The same between two Seals: other shards fill files, too, and other replicas get on.
+/// Repeats the purge between seals while entries are retained, since other shards fill the journal too and replicas
+/// make progress.
 pub(crate) async fn let_go_if_keeping(shard: &Shard) {
     if kept_above(shard).is_some() {
         let_go(shard).await;
     }
 }
 
-/// What comes after this is to be kept as long as there is a place for it.
+/// The index above which entries are retained while there is room. `None` if none are.
 fn kept_above(shard: &Shard) -> Option<LogIndex> {
     if shard.journal.zeroes_recycled() {
         return None;

@@ -1,8 +1,13 @@
-//! Bodies of messages that have disappeared: by when merges judge them, and in which segments they wait.
+//! Drops the bodies of expired messages: the time by which compaction judges expiry, and the segments that hold such
+//! bodies.
 //!
-//! What always holds: every Seal notes how long messages last where something was said since the one before; a plan drops what was over at the
-//! Seal that it names, by what had been noted by then, so every replica drops the same. A segment waits once all messages of a conversation in it are
-//! over that ever will be: it is not written once more for each of them.
+//! Invariants:
+//!
+//! - Each `Seal` notes the message lifetimes of the conversations that were active since the previous one.
+//! - A plan drops what had expired at the `Seal` that it names, using the notes up to that `Seal`, so every replica
+//!   drops the same data.
+//! - A segment becomes due only once all of a conversation's expiring messages in it have expired. It is not rewritten
+//!   for each one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,10 +21,10 @@ use crate::Result;
 use crate::state::{Key, Layout};
 use crate::store::Row;
 
-/// How long messages last, of each conversation where not all last for ever.
+/// The message lifetimes of each conversation that has expiring messages.
 pub(super) type Lifetimes = BTreeMap<ConversationId, Vec<Lifetime>>;
 
-/// What seals up to one have noted. Reads files.
+/// The lifetimes noted by the seals up to `upto`. Reads files.
 pub(super) fn noted(set: &SegmentSet, upto: SegmentOrdinal) -> Result<Lifetimes> {
     let mut noted = Lifetimes::new();
     for segment in set.segments().iter().filter(|segment| segment.span().last <= upto) {
@@ -32,7 +37,7 @@ pub(super) fn noted(set: &SegmentSet, upto: SegmentOrdinal) -> Result<Lifetimes>
     Ok(noted)
 }
 
-/// Lifetimes of what these segments hold.
+/// Keeps only the lifetimes of the conversations in these segments.
 pub(super) fn held_by(inputs: &[&Arc<Segment>], noted: Lifetimes) -> Result<Lifetimes> {
     let mut held = Lifetimes::new();
     for (conversation, lifetimes) in noted {
@@ -43,13 +48,13 @@ pub(super) fn held_by(inputs: &[&Arc<Segment>], noted: Lifetimes) -> Result<Life
     Ok(held)
 }
 
-/// The log's time at a Seal, or at one before it if that is within a segment; 0: there is none.
+/// The log time of a `Seal`, or of an earlier one if it lies inside a merged segment. 0 if there is none.
 pub(super) fn time_at(set: &SegmentSet, seal: SegmentOrdinal) -> TimeMs {
     let last = set.segments().iter().rev().find(|segment| segment.span().last <= seal);
     last.map_or(TimeMs(0), |segment| segment.info().log_time)
 }
 
-/// Adds the segments with bodies of messages that were over at the newest Seal. Reads files.
+/// Adds the segments that hold bodies of messages that had expired by the newest `Seal`. Reads files.
 pub(super) fn add_waiting(
     set: &SegmentSet,
     layout: &Layout,
@@ -76,7 +81,8 @@ pub(super) fn add_waiting(
     Ok(())
 }
 
-/// Since when all messages of a conversation in a segment are over that do not last for ever; `None`: they are not, or their bodies are gone.
+/// The time by which all of a conversation's expiring messages in a segment had expired. `None` if some have not, or if
+/// their bodies are already dropped.
 fn waits_since(
     segment: &Arc<Segment>,
     conversation: ConversationId,
@@ -89,7 +95,7 @@ fn waits_since(
     Ok(any_kept(segment, conversation, (row.first, row.last), &is_over)?.then_some(end))
 }
 
-/// When the last message of a row is over that does not last for ever, or a little later.
+/// An upper bound on the expiry time of the row's last expiring message.
 fn end_of(row: &DirectoryRow, lifetimes: &[Lifetime]) -> Option<TimeMs> {
     let within = Lifetime::within(lifetimes, row.first, row.last).iter();
     let longest = within.map(|lifetime| lifetime.ms).max().filter(|ms| *ms > 0)?;

@@ -1,12 +1,12 @@
-//! One step of a shard's segments towards its layout: a merge or rewrite that the log has asked for.
+//! One compaction step: a merge or rewrite, requested by the log, that moves a shard's segments towards its layout.
 //!
 //! ```text
 //!   layout of the state ----> plan ----> segment, directory synced ----> manifest synced ----> readers look there
 //! ```
 //!
-//! What always holds: only merges are carried out that the published segments know of: the row of the shard that says so is sealed
-//! in one of them, so that after any crash the state restored from segments asks for every merge that they have seen. A crash
-//! leaves the old segments or the new one, each of them whole.
+//! Invariants: a merge runs only after the shard row that requests it has been sealed in a published segment. After any
+//! crash, the state restored from segments therefore requests every merge that they have undergone. A crash leaves
+//! either the old segments or the new one, complete in both cases.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,11 +21,11 @@ use super::{drops, redactions};
 use crate::state::{Layout, MergedSpan};
 use crate::{Error, Result};
 
-/// The first merge or rewrite that the layout asks for, the published segments know of, and the manifest does not have. They are
-/// carried out in the order of the log.
+/// The next merge or rewrite to run: the first in log order that the layout requests, that is recorded in published
+/// segments, and that the manifest does not have.
 pub(super) fn due(layout: &Layout, manifest: &Manifest) -> Option<MergedSpan> {
     let known = manifest.checkpoint()?.seal.index;
-    // A layout is made of whole segments: what does not fit it is not this shard's, and is left as it is.
+    // A layout consists of whole segments. Segments that do not fit it are not this shard's, and are left alone.
     let fits = |span: &&MergedSpan| span.asked_at <= known && is_whole(manifest, span);
     missing(layout, manifest).filter(fits).min_by_key(|span| span.asked_at).copied()
 }
@@ -61,7 +61,7 @@ fn plan_by(manifest: &Manifest, span: &MergedSpan, rules: DropRules) -> Option<M
     MergePlan::of_seals(manifest, span.first..=span.last, span.level, rules, span.asked_at)
 }
 
-/// The plan of what is due, with what it drops. Reads files.
+/// Builds the plan for a due span, with its drop rules. Reads files.
 pub(super) fn plan(set: &SegmentSet, span: &MergedSpan) -> Result<MergePlan> {
     let rules = match span.drops {
         SegmentOrdinal(0) => DropRules::default(),
@@ -72,7 +72,8 @@ pub(super) fn plan(set: &SegmentSet, span: &MergedSpan) -> Result<MergePlan> {
         .ok_or_else(|| Error::Raft { shard, what: format!("seals {} to {} are no segments", span.first, span.last) })
 }
 
-/// Writes the merged segment; nothing lists it yet. Ends early with [`logstore::Error::Cancelled`] when `goes_on` says no.
+/// Writes the merged segment, without adding it to the manifest. Stops with [`logstore::Error::Cancelled`] when
+/// `goes_on` returns false.
 pub(super) fn make(
     disk: &Arc<dyn Disk>,
     set: &SegmentSet,

@@ -1,7 +1,8 @@
-//! Proposes `Merge`: when enough segments of one level lie side by side, or something in one waits to be dropped.
+//! Proposes `Merge` when enough segments of one level are adjacent, or when a segment holds data that is due to be
+//! dropped.
 //!
-//! What always holds: one merge of a shard is under way at a time, from the proposal until this replica has carried it out; seals
-//! of the dedup window are left alone, so that a start that reads their ids reads no large segment for them.
+//! Invariants: a shard has one merge in progress at a time, from its proposal until this replica has run it. Seals
+//! within the dedup window are not merged, so startup does not have to read a large segment for their ids.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,20 +20,21 @@ use crate::shard::{CompactPlan, Shard};
 use crate::state::{Layout, MergedSpan, ShardState};
 use crate::{Clock, Command, Outcome, Result};
 
-/// Merges become due when a seal is published; a new leader finds what the one before left after this at the latest.
+/// Fallback polling interval. Merges become due when a seal is published, and a new leader finds its predecessor's
+/// pending work within this time.
 const LOOK: Duration = Duration::from_secs(10);
 
-/// When a node's segments are merged or written once more.
+/// The policy for merging and rewriting a node's segments.
 #[derive(Clone)]
 pub(crate) struct MergeWhen {
     policy: MergePolicy,
-    /// Bodies that wait to be dropped wait no longer than this for a merge.
+    /// How long removed bodies may wait for a merge before their segment is rewritten.
     drop_within: Duration,
     clock: Arc<dyn Clock>,
 }
 
 impl MergeWhen {
-    /// Merges of so many seals.
+    /// Creates a policy that merges `merge_inputs` seals at a time.
     pub(crate) fn new(merge_inputs: usize, drop_within: Duration, clock: Arc<dyn Clock>) -> MergeWhen {
         let inputs_max = Layout::INPUTS_MAX as usize;
         let policy = MergePolicy {
@@ -66,7 +68,7 @@ pub(crate) async fn run(shard: Arc<Shard>, when: MergeWhen) {
 async fn next(shard: &Shard, rewrites: &mut Rewrites, when: &MergeWhen) -> Vec<Command> {
     let merge = shard.read(|state, records| due(state, records.sealed().manifest(), &when.policy));
     if let Some(merge) = merge {
-        // Whoever waits for it does not wait for the next Seal as well.
+        // An operator is waiting for this compaction, so do not make them wait for the next `Seal` too.
         let seal = shard.core.sealing().is_compacting().then_some(Command::Seal);
         return [merge].into_iter().chain(seal).collect();
     }
@@ -79,7 +81,7 @@ async fn next(shard: &Shard, rewrites: &mut Rewrites, when: &MergeWhen) -> Vec<C
     }
 }
 
-/// The plans that are due, for operators: asked for, by policy, and of what waits to be dropped.
+/// Lists due plans for operators: those already in the log, those due by policy, and rewrites for pending removals.
 pub(crate) async fn compact_plans(shard: &Shard) -> Result<Vec<CompactPlan>> {
     let waiting = rewrites::waiting(shard).await?;
     Ok(shard.read(|state, records| {
@@ -134,7 +136,7 @@ async fn propose(shard: &Shard, command: Command) {
     match shard.execute(command).await {
         Ok(Outcome::Done) => tracing::debug!(shard = shard.id().0, command = shown, "a merge is asked for"),
         Ok(outcome) => tracing::warn!(shard = shard.id().0, command = shown, ?outcome, "a merge is refused"),
-        // Whoever leads sees it with the next seal.
+        // The leader reconsiders it after the next seal.
         Err(why) => tracing::debug!(shard = shard.id().0, command = shown, ?why, "a merge is not taken now"),
     }
 }

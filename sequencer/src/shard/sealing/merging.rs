@@ -1,8 +1,8 @@
-//! Carries out the merges that the log has asked for, one after the other, and lets the state store follow.
+//! Runs the merges that the log has requested, one at a time, and updates the state store after each.
 //!
-//! What always holds: publishing is serial per shard, so that neither a seal nor a merge is lost; whatever a merge could not finish is
-//! found again by comparing layout and manifest. A merge that fails leaves everything as it was, and the shard says so; a
-//! sync that failed is final for the node, as in the journal.
+//! Invariants: a shard publishes manifests serially, so neither a seal nor a merge is lost. Unfinished merges are
+//! rediscovered by comparing the layout with the manifest. A failed merge changes nothing and is reported in the
+//! shard's status. A failed sync is fatal for the node, as in the journal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,10 +19,11 @@ use crate::shard::core::ShardCore;
 use crate::state::MergedSpan;
 use crate::{Error, Result};
 
-/// Merges become due when a seal is published; one that failed for now is tried again after this at the latest.
+/// Fallback polling interval. Merges become due when a seal is published, and one that failed temporarily is retried
+/// within this time.
 const LOOK: Duration = Duration::from_secs(30);
 
-/// What a round has come to.
+/// The result of one round.
 enum Round {
     /// One merge is done; there may be more.
     Merged,
@@ -32,9 +33,9 @@ enum Round {
     Over,
 }
 
-/// Merges what one shard's log asks for until it stops.
+/// Runs one shard's merges until the shard stops.
 pub(crate) async fn run(shard: Arc<Shard>, options: SealingOptions) {
-    // A store that was lost or fell behind in an earlier life is not left so until the next merge.
+    // Update a store that was lost or fell behind before this start now, rather than at the next merge.
     store_catches_up(&shard, &options).await;
     loop {
         let mut published = std::pin::pin!(shard.core.sealing().published_signal().notified());
@@ -88,7 +89,7 @@ async fn store_catches_up(shard: &Arc<Shard>, options: &SealingOptions) {
     let sealed = shard.read(|_, records| records.sealed().clone());
     let Some(turn) = options.turns.take_patiently().await else { return };
     let mut work = Work::new(shard.core.clone(), shard.journal.clone(), turn, options.bytes_per_second);
-    // An error is that of a runtime that stops.
+    // This fails only if the runtime is stopping.
     let _ = runtime::blocking(move || work.store_follows(sealed.manifest())).await;
 }
 
@@ -125,7 +126,7 @@ fn says(shard: &Shard, trouble: Option<&Error>) {
     shard.core.sealing().merges(trouble.map(Error::to_string));
 }
 
-/// What merging needs off the async workers.
+/// The state that a merge needs on its blocking thread.
 pub(super) struct Work {
     core: Arc<ShardCore>,
     journal: Journal,
@@ -138,7 +139,7 @@ impl Work {
         Work { core, journal, turn, pacer: Pacer::new(bytes_per_second) }
     }
 
-    /// Makes the merged segment and publishes it; gives the manifest before it.
+    /// Builds and publishes the merged segment. Returns the previous manifest.
     pub(super) fn merge(&mut self, span: &MergedSpan) -> Result<Manifest> {
         let Work { core, journal, turn, pacer } = self;
         let _nobody_installs = core.sealing().building.read_recursive();
@@ -151,7 +152,7 @@ impl Work {
         publish(core, journal, |set| set.manifest().merged_by(info, span.asked_at))
     }
 
-    /// What becomes of the store changes nothing but how long the next start takes.
+    /// Updates the state store. A failure is only logged, because it merely slows the next start.
     pub(super) fn store_follows(&mut self, before: &Manifest) {
         if let Err(error) = self.try_store_follows(before)
             && !self.core.is_stopped()
@@ -174,7 +175,8 @@ impl Work {
     }
 }
 
-/// Whether a merge is still wanted: not if the shard stops, or segments of another replica are about to take the place of its own.
+/// Whether a merge should continue. It should not if the shard is stopping, or another replica's segments are about to
+/// be installed.
 fn goes_on(core: &ShardCore) -> bool {
     !core.is_stopped() && !core.sealing().is_awaited()
 }
@@ -184,7 +186,7 @@ fn spend(turn: &mut PatientTurn, pacer: &mut Pacer, bytes: u64) {
     pacer.spend(bytes);
 }
 
-/// Makes another manifest the shard's, one that holds the same; gives the one before.
+/// Publishes a new manifest with the same contents, and returns the previous one.
 fn publish(
     core: &ShardCore,
     journal: &Journal,
@@ -194,7 +196,7 @@ fn publish(
     let before = core.read().1.sealed().clone();
     let after = before.publish(change(&before)?).inspect_err(|error| {
         if let logstore::Error::Io { operation: "sync", .. } = error {
-            // Which manifest a crash would leave is not known.
+            // It is now unknown which manifest would survive a crash.
             journal.fail(error);
         }
     })?;

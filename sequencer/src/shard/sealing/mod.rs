@@ -1,4 +1,4 @@
-//! From a `Seal` in the log to a segment on disk.
+//! Sealing and compaction: turns each `Seal` in the log into a segment on disk, and merges segments.
 //!
 //! ```text
 //!   trigger           apply                    task                                   task
@@ -6,13 +6,16 @@
 //!                                                                                     memory and journal let go
 //! ```
 //!
-//! Segments become fewer the same way: `merge_trigger` proposes a `Merge`, apply notes it in the layout, and every replica
-//! makes its segments follow (`merging`, `merge`) and its state store follow them (`absorb`).
+//! Compaction works the same way. `merge_trigger` proposes a `Merge`, and apply records it in the layout. Every replica
+//! then brings its segments into that layout (`merging`, `merge`) and updates its state store (`absorb`).
 //!
-//! What always holds: no segment is made of entries that the journal has not synced, for a replica applies what the others have committed before
-//! its own disk has it, and would come back with segments above its log; generations are published in order, each once; what is in memory of one goes only after its segment
-//! is in the manifest; the journal lets go one generation later still, so that whoever follows the tail can resume from
-//! the last `Seal` but one.
+//! Invariants:
+//!
+//! - No segment is built from entries that the journal has not synced. A replica may apply entries that others
+//!   committed before its own disk has them, and could otherwise restart with segments beyond its log.
+//! - Generations are published in order, each exactly once.
+//! - A generation is freed from memory only after its segment is in the manifest.
+//! - The journal is purged one generation later still, so a tail reader can resume from the second-to-last `Seal`.
 
 mod absorb;
 mod around;
@@ -78,38 +81,39 @@ pub(crate) use turn::Turns;
 use erasing::ErasureProgress;
 use trouble::Trouble;
 
-/// What waits to be dropped, for tests.
+/// The segments with pending removals, for tests.
 #[cfg(test)]
 fn rewrites_of(core: &crate::shard::core::ShardCore) -> crate::Result<Vec<drops::Waiting>> {
     rewrites::waiting_of(core)
 }
 
-/// Generations that a `Seal` has frozen, and how far they are published.
+/// A shard's sealing progress: the frozen generations, and how many are published.
 pub(crate) struct Sealing {
     progress: Mutex<Progress>,
-    /// Held while a manifest takes the place of another: seals and merges are published by two tasks.
+    /// Held while the manifest is replaced, because seals and merges are published by different tasks.
     publishing: Mutex<()>,
-    /// Read while a segment is made of others or of a generation, until it is published; written while segments of another replica take the
-    /// place of all of them. Read past a writer that waits, because a merge waits for seals in the middle of its work.
+    /// Read-locked while a seal or merge builds and publishes a segment, and write-locked while another replica's
+    /// segments are installed. Readers bypass a waiting writer, because a merge waits for seals in the middle of its
+    /// work.
     building: RwLock<()>,
-    /// How many wait to write: merges end early.
+    /// The number of tasks that want the write lock. While it is nonzero, merges cancel themselves.
     awaited: AtomicUsize,
-    /// Up to which entry the journal has synced the log.
+    /// The last entry that the journal has synced.
     synced: AtomicU64,
-    /// A generation was frozen, or somebody asks for another try. One listener.
+    /// Notified when a generation is frozen or a retry is requested. Supports one listener.
     frozen: Notify,
-    /// Segments were published, a try has failed, or the shard stops.
+    /// Notified when segments are published, an attempt fails, or the shard stops.
     published: Notify,
     dropping: Mutex<Dropping>,
     erasure: ErasureProgress,
-    /// Who wants the segments as of the end of a generation.
+    /// Waiters for the segment set as of the end of a given generation.
     wanted: Mutex<Vec<(u64, oneshot::Sender<Arc<SegmentSet>>)>>,
 }
 
-/// How far what is to be dropped has been.
+/// Progress in dropping removed data.
 #[derive(Default)]
 struct Dropping {
-    /// Whether an operator waits for all of it.
+    /// Whether an operator has requested that all of it be dropped.
     compacting: bool,
 }
 
@@ -118,15 +122,15 @@ struct Progress {
     frozen: VecDeque<Frozen>,
     /// The last generation published; 0 if none.
     published: u64,
-    /// Where that one ended.
+    /// The checkpoint at the end of that generation.
     checkpoint: Option<Checkpoint>,
-    /// Where the one before it ended: what nobody needs of the journal.
+    /// The end of the generation before it. The journal is not needed up to here.
     unneeded: LogIndex,
-    /// Tries that have failed since.
+    /// The failed sealing attempts since the last published generation.
     seals: Option<Trouble>,
-    /// Tries that have failed since start.
+    /// The number of failed sealing attempts since startup.
     failures: u64,
-    /// What keeps segments from being merged.
+    /// The error that blocks merges, if any.
     merges: Option<String>,
 }
 
@@ -135,7 +139,7 @@ struct Progress {
 pub(crate) struct Frozen {
     pub(crate) generation: u64,
     pub(crate) checkpoint: Checkpoint,
-    /// Of its entries.
+    /// The total size of its entries.
     pub(crate) bytes: u64,
 }
 
@@ -159,7 +163,7 @@ impl Sealing {
         }
     }
 
-    /// An entry has ended a generation.
+    /// Queues a generation that has just ended.
     pub(crate) fn froze(&self, frozen: Frozen) {
         self.progress.lock().frozen.push_back(frozen);
         self.frozen.notify_one();
@@ -170,12 +174,12 @@ impl Sealing {
         self.synced.fetch_max(upto.0, Ordering::AcqRel);
     }
 
-    /// Entries after this one are no more; others take their places.
+    /// Records that the entries after `last` were truncated and will be replaced.
     pub(crate) fn truncated(&self, last: LogIndex) {
         self.synced.fetch_min(last.0, Ordering::AcqRel);
     }
 
-    /// Whether the journal has synced all that is to become a segment.
+    /// Whether the journal has synced all of the generation's entries.
     fn is_synced(&self, frozen: &Frozen) -> bool {
         self.synced.load(Ordering::Acquire) >= frozen.checkpoint.index().0
     }
@@ -190,7 +194,7 @@ impl Sealing {
         self.progress.lock().published
     }
 
-    /// Up to where published segments reach.
+    /// The checkpoint at the end of the published segments.
     pub(crate) fn checkpoint(&self) -> Option<Checkpoint> {
         self.progress.lock().checkpoint.clone()
     }
@@ -200,7 +204,7 @@ impl Sealing {
         self.progress.lock().frozen.front().cloned()
     }
 
-    /// The segment of the oldest generation that waits is published; nothing, if another replica's took its place.
+    /// Marks the oldest waiting generation as published. Does nothing if another replica's segments have replaced it.
     fn publish(&self, generation: u64) {
         let mut progress = self.progress.lock();
         let Some(Frozen { checkpoint, .. }) = progress.frozen.pop_front_if(|frozen| frozen.generation == generation)
@@ -215,8 +219,9 @@ impl Sealing {
         self.published.notify_waiters();
     }
 
-    /// Segments of another replica have taken the place of everything: they hold generations up to `published`, which ended at
-    /// `checkpoint`; the newest begins after `unneeded`. What waited for segments of this one's own is over.
+    /// Resets progress after another replica's segments were installed. They hold the generations up to `published`,
+    /// which ended at `checkpoint`, and the newest begins after `unneeded`. Generations that were waiting to be sealed
+    /// are discarded.
     pub(crate) fn begin_anew(&self, published: u64, checkpoint: Checkpoint, unneeded: LogIndex) {
         {
             let mut progress = self.progress.lock();
@@ -228,12 +233,13 @@ impl Sealing {
         self.wake();
     }
 
-    /// Up to which entry nobody needs the journal.
+    /// The entry up to which the journal is no longer needed.
     fn unneeded(&self) -> LogIndex {
         self.progress.lock().unneeded
     }
 
-    /// The segment of the oldest generation that waits could not be made; states how long to leave it alone.
+    /// Records a failed attempt to seal the oldest waiting generation. Returns the failure and the delay before a
+    /// retry.
     fn failed(&self, error: &Error) -> (Trouble, Duration) {
         let mut progress = self.progress.lock();
         let trouble = Trouble::after(progress.seals.take(), error);
@@ -245,7 +251,7 @@ impl Sealing {
         (trouble, rest)
     }
 
-    /// Segments can be merged again, or why not.
+    /// Sets or clears the error that blocks merges.
     fn merges(&self, trouble: Option<String>) {
         self.progress.lock().merges = trouble;
     }
@@ -255,7 +261,8 @@ impl Sealing {
         self.progress.lock().failures
     }
 
-    /// What no further try can be expected to get over, if one has failed after the first `before`.
+    /// The error that retries are not expected to fix, if there is one and more than `before` attempts have failed in
+    /// total.
     pub(crate) fn failed_after(&self, before: u64) -> Option<String> {
         let progress = self.progress.lock();
         let trouble = progress.seals.as_ref().filter(|trouble| trouble.is_lasting && progress.failures > before)?;
@@ -267,7 +274,7 @@ impl Sealing {
         self.progress.lock().seals.is_some()
     }
 
-    /// What is wrong, in words for people.
+    /// Human-readable descriptions of sealing and merge failures.
     pub(crate) fn troubles(&self) -> Vec<String> {
         let progress = self.progress.lock();
         let seals = progress.seals.as_ref().map(|trouble| format!("cannot be sealed: {}", trouble.what));
@@ -275,23 +282,24 @@ impl Sealing {
         seals.into_iter().chain(merges).collect()
     }
 
-    /// Told when segments are published, when they cannot be made, or when the shard stops: register before looking.
+    /// Notified when segments are published, when building one fails, or when the shard stops. Register before checking
+    /// the state.
     pub(crate) fn published_signal(&self) -> &Notify {
         &self.published
     }
 
-    /// An operator wants everything dropped that waits for it.
+    /// Records an operator's request to drop all pending removals.
     pub(crate) fn compact(&self) {
         self.dropping.lock().compacting = true;
         self.published.notify_waiters();
     }
 
-    /// Nothing waits any more.
+    /// Marks that request as complete.
     fn compacted(&self) {
         self.dropping.lock().compacting = false;
     }
 
-    /// Whether what waits is being dropped.
+    /// Whether a compaction requested by an operator is in progress.
     pub(crate) fn is_compacting(&self) -> bool {
         self.dropping.lock().compacting
     }
@@ -301,26 +309,27 @@ impl Sealing {
         &self.erasure
     }
 
-    /// The segments up to a generation that is not published yet, as soon as it is. Nothing if the shard stops before.
+    /// Returns a channel that yields the segment set once `generation` is published. It closes without a value if the
+    /// shard stops first.
     pub(crate) fn hand_out_at(&self, generation: u64) -> oneshot::Receiver<Arc<SegmentSet>> {
         let (give, take) = oneshot::channel();
         let mut wanted = self.wanted.lock();
-        // Who has given up needs no place: there are as many as cuts under way.
+        // Drop abandoned waiters, so that the list is bounded by the cuts in progress.
         wanted.retain(|(_, give)| !give.is_closed());
         wanted.push((generation, give));
         take
     }
 
-    /// A generation is published, in these segments.
+    /// Sends the segment set to those waiting for this generation or an earlier one.
     pub(crate) fn hand_out(&self, generation: u64, sealed: &Arc<SegmentSet>) {
         let mut wanted = self.wanted.lock();
         for (_, give) in wanted.extract_if(.., |(at, _)| *at <= generation) {
-            // Whoever wanted them may be gone.
+            // The waiter may be gone.
             drop(give.send(sealed.clone()));
         }
     }
 
-    /// Somebody waits for the end of all seals and merges under way, or does no more.
+    /// Registers or unregisters a task that needs all seals and merges to have stopped.
     fn awaits(&self, does: bool) {
         if does {
             self.awaited.fetch_add(1, Ordering::AcqRel)
@@ -329,12 +338,12 @@ impl Sealing {
         };
     }
 
-    /// Whether anybody does.
+    /// Whether any such task is registered.
     fn is_awaited(&self) -> bool {
         self.awaited.load(Ordering::Acquire) > 0
     }
 
-    /// Wakes everybody who waits.
+    /// Wakes all waiters.
     pub(crate) fn wake(&self) {
         self.wanted.lock().clear();
         self.frozen.notify_one();

@@ -1,26 +1,26 @@
-//! Holds back who writes in bulk, so that a disk stays quick for those who wait for it.
+//! Rate-limits bulk writes, so that the disk stays responsive for latency-sensitive work.
 //!
-//! What always holds: over any stretch of time no more is spent than the rate allows, and one burst.
+//! Invariant: in any period, the bytes written exceed the rate by at most one burst.
 
 use std::time::{Duration, Instant};
 
-/// What may be spent at once: a few writes, so that a build does not sleep after each.
+/// The burst allowance. It covers a few writes, so that a build does not sleep after each.
 const BURST: Duration = Duration::from_millis(50);
 
-/// A rate in bytes.
+/// A byte rate limiter.
 pub(super) struct Pacer {
     bytes_per_second: u64,
-    /// When what was spent so far will be paid for.
+    /// The time at which the bytes written so far are paid for.
     paid: Instant,
 }
 
 impl Pacer {
-    /// Spends at most so many bytes a second, at least one.
+    /// Creates a limiter for this rate, raised to at least one byte per second.
     pub(super) fn new(bytes_per_second: u64) -> Pacer {
         Pacer { bytes_per_second: bytes_per_second.max(1), paid: Instant::now() }
     }
 
-    /// Waits until these bytes may be written. Blocks: not for async workers.
+    /// Blocks until these bytes may be written. Do not call it on an async worker.
     pub(super) fn spend(&mut self, bytes: u64) {
         let now = Instant::now();
         if let Some(wait) = self.charge(bytes, now) {

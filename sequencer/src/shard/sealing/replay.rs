@@ -1,7 +1,7 @@
-//! One shard without Raft: entries of its log are applied to what its segments hold, and become segments where the log says so.
+//! Replays one shard without Raft: applies log entries on top of its segments, and writes a segment at each `Seal`.
 //!
-//! What always holds: the state is that of a replica which has applied the same entries; only the entries since the last Seal are in
-//! memory. What cannot be read ends it, and leaves segments up to some Seal.
+//! Invariants: the state equals that of a replica that applied the same entries. Only the entries since the last `Seal`
+//! are in memory. Unreadable data ends the replay, leaving segments up to some `Seal`.
 
 use std::sync::Arc;
 
@@ -20,27 +20,27 @@ use crate::shard::core::{CoreOptions, ShardCore};
 use crate::state::{InboxRow, ShardState};
 use crate::{BatchBuilder, Command, Error, Result};
 
-/// Nobody else reads meanwhile.
+/// Block cache size. There are no other readers during a replay.
 const CACHE_BYTES: u64 = 8 << 20;
-/// Sealed rows in memory: an entry touches a few thousand.
+/// Row cache size. An entry touches a few thousand rows.
 const ROW_CACHE_BYTES: usize = 32 << 20;
-/// Nobody follows.
+/// Tail size. Nothing reads the tail during a replay.
 const TAIL_BYTES: usize = 1 << 20;
-/// Nobody waits.
+/// No write rate limit, since no other work is waiting for the disk.
 const UNPACED: u64 = u64::MAX;
 
-/// A shard that is brought to a later time.
+/// A shard being replayed to a later time.
 pub(crate) struct Replica {
     disk: Arc<dyn Disk>,
     core: Arc<ShardCore>,
-    /// Since the last Seal.
+    /// The entries since the last `Seal`.
     entries: Entries,
     membership: Membership,
     last: LogId,
 }
 
 impl Replica {
-    /// As its segments hold it.
+    /// Opens the shard at the state in its segments.
     pub(crate) fn open(disk: &Arc<dyn Disk>, shard: ShardId) -> Result<Replica> {
         let set = SegmentSet::open(disk, shard, &Arc::new(BlockCache::new(CACHE_BYTES)))?;
         let restored = restore::read(disk, shard, set, 0)?;
@@ -54,7 +54,7 @@ impl Replica {
         Ok(Replica { disk, core, entries, membership: checkpoint.membership, last })
     }
 
-    /// Looks at what is always in memory of its state.
+    /// Reads the always-resident part of the state.
     pub(crate) fn look<T>(&self, look: impl FnOnce(&ShardState) -> T) -> T {
         look(&self.core.read().0)
     }
@@ -88,7 +88,7 @@ impl Replica {
         self.apply(&Entry { id, kind: EntryKind::Blank, payload: Bytes::new() })
     }
 
-    /// Ends what is not sealed with a Seal of its own, which changes no time; states the last entry there is then.
+    /// Seals any unsealed entries with an extra `Seal` that does not advance log time. Returns the last entry's id.
     pub(crate) fn seal(mut self) -> Result<LogId> {
         if self.entries.after() < self.last.index {
             let mut seal = BatchBuilder::new();

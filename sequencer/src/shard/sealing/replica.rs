@@ -1,4 +1,4 @@
-//! One shard of one node without Raft: a log is fed to it, and tests say when it seals and merges.
+//! A test replica of one shard, without Raft. Tests feed it a log and decide when it seals and merges.
 
 use std::sync::{Arc, mpsc};
 
@@ -57,7 +57,7 @@ impl Log {
         self.entries.push(builder.finish(TimeMs(BEGIN + self.now)));
     }
 
-    /// Some messages, one who leaves or comes back, and a Seal.
+    /// Adds some messages, a member leaving or rejoining, and a `Seal`.
     pub(super) fn push_generation(&mut self, number: u64) {
         for n in 0..4 {
             self.push(&[self.text(1 + n % 3, 10, &format!("{number}.{n}")), self.text(1 + number % 3, 10, "again")]);
@@ -80,7 +80,7 @@ impl Log {
         self.push(&[Command::Merge { first, last, level: Level(level), drops }]);
     }
 
-    /// Nothing happens for a while.
+    /// Advances time without adding an entry.
     pub(super) fn pause(&mut self, ms: u64) {
         self.now += ms;
     }
@@ -121,12 +121,12 @@ pub(super) struct Replica {
 }
 
 impl Replica {
-    /// As its segments say; what the journal holds above them is not replayed.
+    /// Opens the shard from its segments, without replaying the journal above them.
     pub(super) fn open(disk: &FaultyDisk) -> Replica {
         Replica::open_with(disk, 1 << 20)
     }
 
-    /// The same with so many bytes for sealed rows in memory.
+    /// Like `open`, with a given row cache size.
     pub(super) fn open_with(disk: &FaultyDisk, row_cache_bytes: usize) -> Replica {
         let options = JournalOptions { file_bytes: 1 << 20, ..JournalOptions::default() };
         let journal = Journal::open(disk.handle(), options, Box::new(|_| {})).unwrap();
@@ -144,7 +144,7 @@ impl Replica {
         }
     }
 
-    /// Appends and applies what there is, whatever becomes of it.
+    /// Appends and applies all remaining entries, allowing refusals.
     pub(super) fn feed_any(&self, log: &Log) {
         self.feed_some(log, usize::MAX);
     }
@@ -155,7 +155,7 @@ impl Replica {
         let upto = log.entries.len().min(from.saturating_add(entries));
         let ids =
             (from + 1..=upto).map(|index| LogId { term: Term(1), leader: NodeId(0), index: LogIndex(index as u64) });
-        // After a start the journal has some already.
+        // After a restart, the journal already has some of them.
         let held = self.journal.shard_log(SHARD).last.map_or(LogIndex(0), |last| last.index);
         let made = ids.clone().zip(&log.entries[from..]).filter(|(id, _)| id.index > held).map(|(id, payload)| Entry {
             id,
@@ -177,7 +177,7 @@ impl Replica {
         outcomes
     }
 
-    /// Brings what an entry touches to memory.
+    /// Loads the rows that an entry touches.
     fn bring(&self, index: LogIndex, payload: &Bytes) {
         while !self.core.is_ready(index, payload) {
             self.core.load_here().unwrap();
@@ -192,7 +192,7 @@ impl Replica {
         }
     }
 
-    /// Carries out all merges that are due, and lets the store follow each.
+    /// Runs all due merges, updating the state store after each.
     pub(super) fn merge(&self) -> crate::Result<()> {
         let mut work = self.work();
         while let Some(span) = self.due() {
@@ -225,14 +225,14 @@ impl Replica {
     }
 }
 
-/// A shard as its segments and its store say.
+/// Restores a shard from its segments and state store.
 pub(super) fn restored(disk: &FaultyDisk) -> Restored {
     let disk = disk.handle();
     let sealed = SegmentSet::open(&disk, SHARD, &Arc::new(BlockCache::new(4 << 20))).unwrap();
     restore::read(&disk, SHARD, sealed, 1 << 20).unwrap()
 }
 
-/// All records, by conversation and place.
+/// All records, sorted by conversation and seq_id.
 pub(super) fn content(set: &SegmentSet) -> Vec<Item> {
     let mut items: Vec<Item> = set.segments().iter().flat_map(|segment| segment.items()).map(Result::unwrap).collect();
     items.sort_by_key(|item| match item {
@@ -243,12 +243,12 @@ pub(super) fn content(set: &SegmentSet) -> Vec<Item> {
 }
 
 impl Replica {
-    /// What a look at applied state makes, rows read from files here.
+    /// Reads the applied state, loading rows on the calling thread.
     pub(super) fn look<T>(&self, look: impl Fn(&Look<'_>) -> T) -> T {
         self.core.look_here(look).unwrap()
     }
 
-    /// Everything anybody can ask of these groups and users.
+    /// Formats everything that can be queried about these groups and users.
     pub(super) fn told(&self, groups: &[ConversationId], users: &[UserId]) -> String {
         let mut told = String::new();
         for &group in groups {

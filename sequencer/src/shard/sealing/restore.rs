@@ -1,8 +1,9 @@
-//! A shard as its segments hold it: where a restart begins.
+//! Restores a shard's state from its segments at startup.
 //!
-//! What always holds: only what is always in memory is read here, whatever the number of conversations; every other row is read when it is
-//! asked for, from the state store, as far as it is believed, and the deltas of newer segments. The state is the one right after the
-//! last published Seal, the dedup window included; what is in the journal above that is applied to it like anything new.
+//! Invariants: only the always-resident rows are read here, however many conversations there are. Other rows are read
+//! on demand, from the state store if it is trusted and from the deltas of newer segments. The result is the state
+//! right after the last published `Seal`, including the dedup window. Journal entries above that are then applied like
+//! new ones.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ use crate::{Error, Result};
 /// Rows that are read at once.
 const ROWS_AT_ONCE: usize = 4096;
 
-/// What is sealed of a shard.
+/// A shard's sealed state and segments.
 pub(crate) struct Restored {
     pub(crate) state: ShardState,
     pub(crate) sealed: Arc<SegmentSet>,
@@ -29,8 +30,8 @@ pub(crate) struct Restored {
     pub(crate) checkpoint: Option<Checkpoint>,
 }
 
-/// Opens a shard's segments and reads its state from them; an empty one, if nothing was sealed. Reads files: not for
-/// async workers.
+/// Opens a shard's segments and reads its state from them. The state is empty if nothing was sealed. Reads files, so do
+/// not call it on an async worker.
 pub(crate) fn restore(
     journal: &Journal,
     shard: ShardId,
@@ -42,7 +43,7 @@ pub(crate) fn restore(
     read(journal.disk(), shard, sealed, store_memory_bytes)
 }
 
-/// What segments and store say.
+/// Reads the state from the segments and the state store.
 pub(super) fn read(
     disk: &Arc<dyn Disk>,
     shard: ShardId,
@@ -70,8 +71,9 @@ pub(super) fn read(
     Ok(Restored { state, sealed, rows, checkpoint })
 }
 
-/// A Seal is synced before its segment is made, and the journal lets go only of what segments hold. Only segments of another replica may
-/// reach further than the journal, which hears of them after the manifest; whoever takes them has voted before.
+/// Checks that the journal and segments join up. A `Seal` is synced before its segment is built, and only sealed
+/// entries are purged. Only segments installed from another replica may reach beyond the journal, which is updated
+/// after the manifest. A replica that installs them has already stored a vote.
 fn check_they_meet(shard: ShardId, manifest: &Manifest, log: &ShardLog) -> Result<()> {
     let sealed = manifest.checkpoint().map_or(LogIndex(0), |checkpoint| checkpoint.seal.index);
     let purged = log.purged.map_or(LogIndex(0), |id| id.index);
@@ -85,7 +87,7 @@ fn check_they_meet(shard: ShardId, manifest: &Manifest, log: &ShardLog) -> Resul
     }
 }
 
-/// The state as of the end of the newest segment: what is always in memory is read, the rest when it is asked for.
+/// The state as of the end of the newest segment. Resident rows are read now, and the rest on demand.
 pub(super) fn state(shard: ShardId, sealed: &SegmentSet, rows: &Arc<SealedRows>) -> Result<ShardState> {
     let mut rebuild = Rebuild::new(shard);
     for prefix in Key::RESIDENT_PREFIXES {
@@ -129,7 +131,7 @@ fn add_all(rebuild: &mut Rebuild, rows: &SealedRows, prefix: &[u8]) -> Result<()
     }
 }
 
-/// Gives the dedup window its ids again, generation by generation.
+/// Reloads the dedup window's ids, one generation at a time.
 pub(super) fn restore_window(state: &mut ShardState, sealed: &SegmentSet) -> Result<()> {
     for part in state.window_parts() {
         let holds = |segment: &&Arc<Segment>| segment.span().upto > part.after && segment.span().after < part.upto;

@@ -1,8 +1,8 @@
-//! Which segments are to be written once more, less what is to be dropped, when no merge does it anyway.
+//! Chooses the segments to rewrite without their removed data, when no merge would do so anyway.
 //!
-//! What always holds: while plans are under way nothing new is proposed; a segment is written once more at most once in `drop_within`, however
-//! many messages are recalled meanwhile, but at once if somebody is being erased or an operator asks. Looking costs nothing while
-//! nothing was sealed.
+//! Invariants: nothing new is proposed while plans are in progress. A segment is rewritten at most once per
+//! `drop_within`, however many messages are recalled meanwhile, except that an erasure or an operator's request
+//! triggers it at once. Checking costs nothing while nothing new was sealed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::shard::core::ShardCore;
 use crate::state::Layout;
 use crate::{Command, Error, Result};
 
-/// Rewrites proposed together: they share a Seal.
+/// Maximum rewrites proposed together. They share one `Seal`.
 const AT_ONCE: usize = 64;
 
 /// The rewrites of one shard.
@@ -28,7 +28,7 @@ pub(super) struct Rewrites {
     waiting: Vec<Waiting>,
 }
 
-/// What was looked at: what waits follows from it.
+/// The manifest position at the last scan, which determines the pending removals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Seen {
     sealed: SegmentOrdinal,
@@ -40,8 +40,8 @@ impl Rewrites {
         Rewrites { drop_within, seen: None, waiting: Vec::new() }
     }
 
-    /// What is to be proposed now: the rewrites that are due, and a Seal, for what the log asks for is carried out only once a segment
-    /// knows of it.
+    /// The commands to propose now: the due rewrites and a `Seal`, because a plan runs only once it is recorded in a
+    /// segment.
     pub(super) async fn due(&mut self, shard: &Shard, now: TimeMs) -> Result<Vec<Command>> {
         self.look(shard).await?;
         let sealing = shard.core.sealing();
@@ -75,7 +75,7 @@ pub(super) async fn waiting(shard: &Shard) -> Result<Vec<Waiting>> {
     looked.await.map_err(|_| Error::Raft { shard: shard.id(), what: "the node is stopping".to_string() })?
 }
 
-/// [`waiting`], here and now.
+/// Like [`waiting`], but on the calling thread.
 pub(super) fn waiting_of(core: &ShardCore) -> Result<Vec<Waiting>> {
     let (set, layout) = segments_and_layout(core);
     waiting_in(core, &set, &layout)
@@ -109,7 +109,8 @@ fn is_under_way(shard: &Shard) -> bool {
     shard.read(|state, records| merge::missing(state.layout(), records.sealed().manifest()).next().is_some())
 }
 
-/// The same segments once more, less all that was sealed by now; if plans are under way, nothing but what lets them be carried out.
+/// Builds commands that rewrite the due segments without any removal sealed so far. If plans are in progress, returns
+/// at most the `Seal` that lets them run.
 fn commands(shard: &Shard, due: &[&Waiting], is_forced: bool) -> Vec<Command> {
     if due.is_empty() && !is_forced {
         return Vec::new();

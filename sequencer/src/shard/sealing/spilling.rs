@@ -1,4 +1,4 @@
-//! A shard that keeps next to nothing of its sealed state in memory is the same as one that keeps everything.
+//! Tests that a shard that evicts almost all sealed state from memory behaves like one that keeps everything.
 
 use bytes::Bytes;
 use logstore::RecordKind;
@@ -12,7 +12,7 @@ use crate::{Command, CursorMove, GroupChange, Send};
 const GROUPS: u64 = 5;
 const USERS: u64 = 9;
 
-/// What happens to a log, and to whoever keeps little of it in memory.
+/// An operation on the log, or on the evicting replica.
 #[derive(Clone, Debug)]
 enum Step {
     Send(u64, u64),
@@ -49,7 +49,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The same log, kept in two ways.
+/// Two replicas of the same log.
 struct Both {
     log: Log,
     /// Keeps everything.
@@ -114,7 +114,7 @@ impl Both {
         self.log.push(&[command]);
     }
 
-    /// The power goes; what is not sealed is fed again.
+    /// Cuts power. The unsealed entries are fed again afterwards.
     fn restart(&mut self) {
         let disk = self.spilled.disk.crash(Survives::Nothing);
         self.spilled.journal.close();

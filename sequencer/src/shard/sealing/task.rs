@@ -1,8 +1,8 @@
-//! Makes segments of frozen generations, one after the other, and publishes them.
+//! The sealing task: builds and publishes the segments of frozen generations, one at a time.
 //!
-//! What always holds: a generation's segment is durable and in the manifest before anything of it is let go; a build that
-//! fails is tried again while everything is still in memory and journal, and says so meanwhile; a failed sync is final for
-//! the node, as in the journal.
+//! Invariants: a generation's segment is durable and in the manifest before any of its data is released. A failed build
+//! is reported and retried, with everything still in memory and in the journal. A failed sync is fatal for the node, as
+//! in the journal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use crate::shard::Shard;
 use crate::shard::core::ShardCore;
 use crate::{Error, Result};
 
-/// How often it is looked whether the journal has synced what is to become a segment. As a rule it has, long before.
+/// Polling interval while waiting for the journal to sync a generation. It has usually done so long before.
 const SYNC_LOOK: Duration = Duration::from_millis(5);
 
 /// How a node's shards are sealed.
@@ -33,11 +33,11 @@ const SYNC_LOOK: Duration = Duration::from_millis(5);
 pub(crate) struct SealingOptions {
     /// One segment is built at a time, whatever the number of shards.
     pub(crate) turns: Turns,
-    /// Most bytes a second that builds write.
+    /// Write rate limit for builds, in bytes per second.
     pub(crate) bytes_per_second: u64,
 }
 
-/// Seals what one shard freezes until it stops.
+/// Seals one shard's frozen generations until the shard stops.
 pub(crate) async fn run(shard: Arc<Shard>, options: SealingOptions) {
     let sealing = shard.core.sealing();
     while !shard.core.is_stopped() {
@@ -66,7 +66,7 @@ pub(crate) async fn run(shard: Arc<Shard>, options: SealingOptions) {
     }
 }
 
-/// Says what is wrong, and leaves it alone for a while, or until somebody asks for another try.
+/// Reports the failure, then waits for the backoff or until a retry is requested.
 async fn rest(shard: &Shard, sealing: &Sealing, error: &Error) {
     let id = shard.id().0;
     let (trouble, rest) = sealing.failed(error);
@@ -91,8 +91,8 @@ async fn seal_off_workers(shard: &Arc<Shard>, frozen: &Frozen, bytes_per_second:
     made.map_err(|_| Error::Raft { shard: shard.id(), what: "the node is stopping".to_string() })?
 }
 
-/// Makes the segment of a generation and adds it to the manifest; readers look into it from then on. Does nothing if segments of another
-/// replica hold that generation by now.
+/// Builds a generation's segment and adds it to the manifest, after which readers use it. Does nothing if segments
+/// installed from another replica now hold that generation.
 pub(super) fn seal_one(core: &ShardCore, journal: &Journal, frozen: &Frozen, bytes_per_second: u64) -> Result<()> {
     let _nobody_installs = core.sealing().building.read_recursive();
     let (sealed, is_held) = {
@@ -107,7 +107,7 @@ pub(super) fn seal_one(core: &ShardCore, journal: &Journal, frozen: &Frozen, byt
     seal_entries(core, journal.disk(), &entries, frozen, bytes_per_second)
 }
 
-/// The same of entries that are at hand.
+/// Like `seal_one`, for entries that are already loaded.
 pub(super) fn seal_entries(
     core: &ShardCore,
     disk: &Arc<dyn Disk>,
@@ -119,11 +119,11 @@ pub(super) fn seal_entries(
     let raw_bytes = info.counts.records * SEND_HEAD_LEN as u64 + info.counts.body_bytes;
     let (seal, state) = (log_id_of(&frozen.checkpoint.sealed), Bytes::from(frozen.checkpoint.encode()));
     let _one_at_a_time = core.sealing().publishing.lock();
-    // Not those it was made above: a merge may have taken the place of some.
+    // Reread the segment set, because a merge may have replaced some segments during the build.
     let before = core.read().1.sealed().clone();
     let manifest = before.manifest().sealed(info, logstore::Checkpoint { seal, state })?;
     core.published(Arc::new(before.publish(manifest)?), frozen.generation);
-    // What written bytes are compared with: records as clients' sends hold them.
+    // The baseline for bytes written: the records' size as clients' send commands.
     metrics::counter!("skein_sealed_raw_bytes_total").increment(raw_bytes);
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Proposes `Seal`: when a generation is large, or old enough that the dedup window should turn over, or holds back journal
-//! files.
+//! Proposes `Seal` when a generation is large, is old enough that the dedup window should advance, or keeps journal
+//! files from being released.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,31 +12,32 @@ use crate::shard::Shard;
 
 use super::kept;
 
-/// What a generation of an idle shard may weigh without being sealed for its age: readiness probes alone would fill disks
-/// with empty segments.
+/// A generation with no records and at most this many bytes is not sealed for its age. Otherwise readiness probes alone
+/// would fill disks with empty segments.
 const TOO_LITTLE_BYTES: u64 = 64 << 10;
-/// A generation that holds back journal files is sealed no sooner than this after the one before: what that frees comes
-/// only when its segment is made.
+/// Minimum age for sealing a generation because it pins journal files. The space is freed only once its segment is
+/// built.
 const HELD_BACK_AGE_MS: u64 = 10_000;
-/// How often the age is looked at: of all shards of a node at once.
+/// Interval for checking the age. All shards of a node check at the same moment.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// The least wait after a refusal.
+/// Minimum delay after a refusal.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// What a generation is judged by.
+/// The current generation and its start time.
 #[derive(Clone, Copy, Debug)]
 struct Generation {
     number: u64,
     began: TimeMs,
 }
 
-/// When a generation ends.
+/// The thresholds at which a generation is sealed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SealWhen {
-    /// Bytes of entries after which it does.
+    /// Size threshold, in bytes of entries.
     pub(crate) bytes: u64,
-    /// Log time after which it does, if it holds a record, or more than a little of anything else.
+    /// Age threshold, in log time. It applies only if the generation holds a record or more than `TOO_LITTLE_BYTES` of
+    /// entries.
     pub(crate) age_ms: u64,
 }
 
@@ -68,14 +69,14 @@ async fn seal(shard: &Shard, generation: u64) {
     }
 }
 
-/// What is in a generation.
+/// A generation's size, and the other inputs to the decision.
 #[derive(Clone, Copy, Debug)]
 struct Weight {
     entry_bytes: u64,
     record_bytes: u64,
     /// Whether there are more journal files than there should be because of this shard.
     holds_back: bool,
-    /// Whether an older generation cannot become a segment: more of them would free nothing.
+    /// Whether an older generation cannot be sealed, in which case sealing more would free nothing.
     is_stuck: bool,
 }
 

@@ -1,33 +1,32 @@
-//! Why a shard's segments are not made, and what is done about it.
+//! Classifies seal and merge failures, and schedules retries.
 //!
-//! What always holds: only a failed sync is final for the node. Everything else is tried again, ever more rarely, while the
-//! shard serves what it holds; whoever waits for a segment is told at once what no further try can be expected to get
-//! over.
+//! Invariants: only a failed sync is fatal for the node. Other failures are retried with backoff while the shard keeps
+//! serving. A caller waiting for a segment is told at once of any failure that retries are not expected to fix.
 
 use std::io;
 use std::time::Duration;
 
 use crate::Error;
 
-/// Before the first of further tries; each that fails doubles it.
+/// Initial retry delay, doubled after each failure.
 const RETRY_FIRST: Duration = Duration::from_millis(250);
-/// A disk that is full, or slow to answer, is asked no more rarely than this.
+/// Maximum retry delay for a full or slow disk.
 const RETRY_MAX: Duration = Duration::from_secs(60);
-/// Tries after which an error that might have passed is taken for one that stays. A full disk never is: room comes back.
+/// Attempts after which a transient error counts as persistent. A full disk never does, because space can be freed.
 const TRIES_MAX: u32 = 5;
 
-/// What follows from an error.
+/// The severity of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Course {
-    /// What was to be durable may be lost while the next sync says all is well: the node stops.
+    /// Fatal: data may be lost even if the next sync succeeds, so the node stops.
     Final,
-    /// It may pass.
+    /// Transient: a retry may succeed.
     Passing,
-    /// It stays until somebody repairs something.
+    /// Persistent: it needs a repair.
     Lasting,
 }
 
-/// What follows from an error of a seal or a merge.
+/// Classifies an error from a seal or merge.
 pub(super) fn course(error: &Error) -> Course {
     match error {
         Error::Log(logstore::Error::Io { operation: "sync", .. }) => Course::Final,
@@ -36,30 +35,30 @@ pub(super) fn course(error: &Error) -> Course {
     }
 }
 
-/// Whether there was no room.
+/// Whether the disk was full.
 pub(super) fn is_no_room(error: &Error) -> bool {
     matches!(error, Error::Log(logstore::Error::Io { source, .. }) if source.kind() == io::ErrorKind::StorageFull)
 }
 
-/// Tries that have failed in a row.
+/// A run of consecutive failures.
 #[derive(Clone, Debug)]
 pub(super) struct Trouble {
-    /// What the last one met.
+    /// The latest error message.
     pub(super) what: String,
-    /// Whether no further try can be expected to get over it.
+    /// Whether retries are not expected to fix it.
     pub(super) is_lasting: bool,
     tries: u32,
 }
 
 impl Trouble {
-    /// Another try has failed, after those before it.
+    /// Adds a failure to the run `before`.
     pub(super) fn after(before: Option<Trouble>, error: &Error) -> Trouble {
         let tries = before.map_or(0, |before| before.tries).saturating_add(1);
         let is_worn_out = tries >= TRIES_MAX && !is_no_room(error);
         Trouble { what: error.to_string(), is_lasting: course(error) == Course::Lasting || is_worn_out, tries }
     }
 
-    /// How long to leave it alone, unless somebody asks.
+    /// The delay before the next attempt, unless one is requested sooner.
     pub(super) fn rest(&self) -> Duration {
         let doubled = RETRY_FIRST.saturating_mul(1 << (self.tries - 1).min(16));
         if self.is_lasting { RETRY_MAX } else { doubled.min(RETRY_MAX) }

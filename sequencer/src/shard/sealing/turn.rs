@@ -1,7 +1,8 @@
-//! Whose turn it is to write in bulk: one build at a time on a node, so that building is a quiet neighbour.
+//! The node-wide permit ("turn") for bulk writes. Only one segment is built at a time, to limit the impact on other
+//! work.
 //!
-//! What always holds: a seal never waits for the end of a merge. Merges take long and nobody waits for them; what is not
-//! sealed is in memory, and too much of it stops a shard.
+//! Invariant: a seal never waits for a merge to finish. Merges are slow and nothing waits for them, whereas unsealed
+//! data is held in memory and too much of it stops a shard.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,24 +11,25 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::runtime;
 
-/// How often one who gave way looks whether it is its turn again: short beside a seal, long beside a look.
+/// How often a merge that has yielded tries to reacquire the permit: short compared with a seal, and long compared with
+/// one try.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// The turns of a node.
+/// A node's build permits.
 #[derive(Clone)]
 pub(crate) struct Turns {
-    /// One permit: the turn.
+    /// The single build permit.
     turns: Arc<Semaphore>,
-    /// One permit: of all merges only one waits for turns, or is in the middle of its own.
+    /// A single permit, so that only one merge at a time runs or waits for the build permit.
     merges: Arc<Semaphore>,
 }
 
-/// A turn of someone who takes it in one go.
+/// A permit that is held until the work is done.
 pub(super) struct Turn {
     _permit: OwnedSemaphorePermit,
 }
 
-/// A turn of someone who lets others go first.
+/// A permit whose holder yields to other waiters.
 pub(super) struct PatientTurn {
     turns: Arc<Semaphore>,
     permit: Option<OwnedSemaphorePermit>,
@@ -39,12 +41,12 @@ impl Turns {
         Turns { turns: Arc::new(Semaphore::new(1)), merges: Arc::new(Semaphore::new(1)) }
     }
 
-    /// Waits for a turn; `None` never comes, for nobody closes the semaphore.
+    /// Waits for the permit. Never returns `None`, because the semaphore is never closed.
     pub(super) async fn take(&self) -> Option<Turn> {
         Some(Turn { _permit: self.turns.clone().acquire_owned().await.ok()? })
     }
 
-    /// Waits for a turn that is to be shared with all who come later.
+    /// Waits for a permit that will be yielded to later arrivals.
     pub(super) async fn take_patiently(&self) -> Option<PatientTurn> {
         let merge = self.merges.clone().acquire_owned().await.ok()?;
         let permit = self.turns.clone().acquire_owned().await.ok()?;
@@ -53,13 +55,13 @@ impl Turns {
 }
 
 impl PatientTurn {
-    /// Lets everybody go first who waits. Blocks: not for async workers.
+    /// Lets all waiters go first. Blocks, so do not call it on an async worker.
     pub(super) fn give_way(&mut self) {
-        // There work is done in one step, and whoever was given the turn could not take it.
+        // A simulation runs blocking work in one step, so the next holder of the permit could never run.
         if runtime::is_simulated() {
             return;
         }
-        // A permit that is given back goes to whoever waits; only if nobody does can it be had at once.
+        // A released permit goes to a waiter. It can be reacquired at once only if there is none.
         self.permit = None;
         while self.permit.is_none() {
             self.permit = self.turns.clone().try_acquire_owned().ok();

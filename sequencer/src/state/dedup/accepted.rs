@@ -1,7 +1,7 @@
-//! An accepted id and what a retry of it is told, in one cache line.
+//! An accepted message id and the response to its retries, packed into one cache line.
 //!
-//! What always holds: two keys are packed alike only if they are equal. Nothing is hashed away; what makes room is
-//! that a 1:1 names both its users, and the others leave half of theirs empty:
+//! Invariant: two keys pack to the same bits only if they are equal. Nothing is hashed. The sender fits because a 1:1's
+//! id names both its users, and the other ids leave half their bits empty:
 //!
 //! ```text
 //!            127 126 125                        64 63  62 61                         0
@@ -16,7 +16,7 @@ use logstore::id::{BodyHash, ClientMsgId, ConversationId, ConversationName, SeqI
 
 use crate::Stored;
 
-/// Names a message once.
+/// A message's idempotency key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct MessageKey {
     pub conversation: ConversationId,
@@ -56,7 +56,7 @@ impl Accepted {
         self.id == words(key.id.0) && place_of(key) == Some(self.place)
     }
 
-    /// What a retry is told.
+    /// The response to a retry, with the original body hash.
     pub fn stored(&self) -> (Stored, BodyHash) {
         let stored = Stored { seq: self.seq, server_msg_id: self.server_msg_id, time: self.time, duplicate: true };
         (stored, self.body_hash)

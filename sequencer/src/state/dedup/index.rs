@@ -1,4 +1,5 @@
-//! From an id's hash to the positions where that id may be: many small tables, a cache line a look.
+//! The dedup window's hash index: maps an id's hash to its candidate positions. It is split into many small tables, and
+//! a lookup usually reads one cache line.
 //!
 //! ```text
 //!   part (chosen by the hash)          line: 64 bytes, filled from the left
@@ -7,17 +8,19 @@
 //!   +--------+--------+-- ..  --+      +-----------------+-----------------------+
 //! ```
 //!
-//! An id is in its home line, or, while lines are full, in one of those that follow. What always holds: no line has
-//! entries after a free one; every table has free ones, so that a look ends. A look that finds nothing and the
-//! insertion after it need the same one line, which is what a message that was never sent before costs.
+//! An id is in its home line or, if that is full, in a following one.
 //!
-//! Parts get even shares of the ids. Were they of one size, all would be full within the same few seconds, and growing is
-//! what costs most: memory that was never touched. So part i of n is 1 + i/n times as large as the first one, and between
-//! two doublings of a part every other one doubles once, one after another.
+//! Invariants: no line has entries after a free slot, and every table has free slots, so a lookup terminates. A failed
+//! lookup and the insertion after it use the same line, which is the whole cost for a new message.
+//!
+//! Parts get equal shares of the ids. With equal sizes, all would fill within the same few seconds, and growing is the
+//! most expensive step because it touches new memory. Part i of n is therefore 1 + i/n times as large as the first, so
+//! that between two doublings of one part, every other part doubles once, in turn.
 
 use crate::store::{ask_for, class_of};
 
-/// Small tables: at 10 million ids, 5,000 in each; doubling one takes some 25 µs where its memory is at hand.
+/// The number of tables. At 10 million ids each holds 5,000, and doubling one takes about 25 µs if its memory is
+/// readily available.
 const PARTS: usize = 2048;
 /// Entries of a line.
 const LINE_LEN: usize = 8;
@@ -36,7 +39,7 @@ pub(super) struct Index {
 
 #[derive(Debug, Default)]
 struct Part {
-    /// None until the first entry comes.
+    /// Empty until the first insertion.
     lines: Vec<Line>,
     len: usize,
     doublings: u32,
@@ -56,13 +59,13 @@ impl Index {
         Index { parts: (0..PARTS).map(|_| Part::default()).collect(), lines: 0, shrink_next: 0 }
     }
 
-    /// Asks memory for the line in which [`Index::find`] will begin and [`Index::insert`] will most likely end.
+    /// Prefetches the line where [`Index::find`] will start and [`Index::insert`] will most likely end.
     pub fn ask(&self, hash: u64) {
         let part = &self.parts[class_of(hash, PARTS)];
         part.lines.get(part.home(tag_of(hash))).into_iter().for_each(ask_for);
     }
 
-    /// When that line has come: for the next two, if it is full.
+    /// Prefetches the next two lines if the home line is full. Call it once that line has arrived.
     pub fn ask_further(&self, hash: u64) {
         let part = &self.parts[class_of(hash, PARTS)];
         let home = part.home(tag_of(hash));
@@ -71,7 +74,7 @@ impl Index {
         }
     }
 
-    /// The first position under this hash that is the one looked for.
+    /// The first position under this hash for which `is_it` returns true.
     pub fn find(&self, hash: u64, mut is_it: impl FnMut(u32) -> bool) -> Option<u32> {
         let (part, tag) = (&self.parts[class_of(hash, PARTS)], tag_of(hash));
         let mut at = part.home(tag);
@@ -92,7 +95,7 @@ impl Index {
         }
     }
 
-    /// Adds a position. Where a table is full, those that `is_held` denies are dropped, and it grows if need be.
+    /// Adds a position. A full table first drops the positions that `is_held` rejects, and grows if necessary.
     pub fn insert(&mut self, hash: u64, position: u32, is_held: impl Fn(u32) -> bool) {
         let number = class_of(hash, PARTS);
         let part = &mut self.parts[number];
@@ -129,8 +132,8 @@ impl Index {
 }
 
 impl Part {
-    /// Where a tag's entries begin. All of the tag goes into it, as nothing else of the hash is left when a table grows;
-    /// what is in order in a small table is in order in a larger one.
+    /// A tag's home line. It uses the whole tag, since nothing else of the hash is available when a table grows.
+    /// Entries keep their relative order in a larger table.
     fn home(&self, tag: u32) -> usize {
         let spread = u64::from(tag).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
         ((spread * self.lines.len() as u64) >> 32) as usize
@@ -140,7 +143,7 @@ impl Part {
         if line + 1 < self.lines.len() { line + 1 } else { 0 }
     }
 
-    /// Three quarters of all entries: a quarter of the lines is full then.
+    /// The load limit: three quarters of all slots, at which a quarter of the lines are full.
     fn len_max(&self) -> usize {
         self.lines.len() * LINE_LEN * 3 / 4
     }
@@ -157,7 +160,7 @@ impl Part {
         self.len += 1;
     }
 
-    /// Builds the table anew without what is no longer held, and twice as large if that does not free half of it.
+    /// Rebuilds the table without stale positions, and doubles it unless that frees half of it.
     fn make_room(&mut self, number: usize, is_held: impl Fn(u32) -> bool) {
         let full = std::mem::take(self);
         let entries = || full.lines.iter().flat_map(Line::entries).filter(|(_, position)| is_held(*position));
@@ -184,7 +187,7 @@ impl Part {
     }
 }
 
-/// How large a part is.
+/// The number of lines in a part.
 fn lines_of(number: usize, doublings: u32) -> usize {
     ((PARTS + number) << doublings) / PARTS
 }
@@ -192,7 +195,7 @@ fn lines_of(number: usize, doublings: u32) -> usize {
 impl Line {
     const FREE: Line = Line { tags: [0; LINE_LEN], positions: [0; LINE_LEN] };
 
-    /// One bit for each entry with this tag, the first one's the lowest.
+    /// A bit mask of the entries with this tag. The lowest bit is the first entry.
     fn places_of(&self, tag: u32) -> u32 {
         let places = self.tags.iter().enumerate();
         places.fold(0, |found, (place, each)| found | u32::from(*each == tag) << place)

@@ -1,4 +1,4 @@
-//! Which message ids have been accepted: the window in which a retry is recognised, and what lies before it.
+//! The dedup window: the recently accepted message ids, by which retries are recognized.
 //!
 //! ```text
 //!            left the window                  the window
@@ -6,14 +6,17 @@
 //!   first         ^             floor         ^ Seal          next
 //! ```
 //!
-//! Ids are kept exactly (`accepted`), in one sequence cut by Seals into generations, and found through an index of many
-//! small tables (`index`). What always holds:
-//! - the window is a function of the log alone: after each entry the oldest generation leaves while at least two
-//!   remain and the log time it ended at is more than two minutes past. Every replica has the same one, also after a
-//!   restart, or one would refuse what another accepts;
-//! - only ids of accepted records are kept: refused ones are not in segments, so a rebuild could not bring them back;
-//! - leaving the window is logical. A generation's ids stay for look-ups until its segment is published here, for
-//!   until then they are nowhere else. An id costs about 80 bytes.
+//! Ids are stored exactly (`accepted`), in one sequence that seals divide into generations. They are found through an
+//! index of many small tables (`index`).
+//!
+//! Invariants:
+//!
+//! - The window is a function of the log alone. After each entry, the oldest generation leaves as long as there are at
+//!   least two and it ended more than two minutes ago in log time. Every replica has the same window, even after a
+//!   restart; otherwise one would refuse what another accepts.
+//! - Only the ids of accepted records are kept. Refused ones are not in segments, so a rebuild could not restore them.
+//! - Leaving the window is only logical. A generation's ids stay available for lookups until its segment is published
+//!   here, because until then they are nowhere else. An id costs about 80 bytes.
 
 mod accepted;
 mod index;
@@ -31,9 +34,9 @@ use accepted::Accepted;
 pub(crate) use accepted::MessageKey;
 use index::Index;
 
-/// How long a generation stays in the window after its end, at least.
+/// Minimum time that a generation stays in the window after it ends.
 const WINDOW_MS: u64 = 2 * 60 * 1000;
-/// How far a client's clock, which ids are made from, may be ahead of the log's time.
+/// How far the client clock in an id may be ahead of log time.
 pub const SKEW_MS: u64 = 30 * 1000;
 /// Ids a chunk holds: 256 KiB, allocated at once and never moved.
 const CHUNK_LEN: usize = 4096;
@@ -65,9 +68,9 @@ pub(crate) struct Dedup {
     first: u64,
     /// Position of the next id.
     next: u64,
-    /// Those that have left the window and are still held, oldest first.
+    /// Generations that have left the window but are still in memory, oldest first.
     left: VecDeque<Generation>,
-    /// Those before the current one, oldest first.
+    /// The window's generations before the current one, oldest first.
     window: VecDeque<Generation>,
     current: Generation,
     /// The log time of the last entry before the window; `None` if the window reaches back to the beginning.
@@ -98,22 +101,22 @@ impl Dedup {
         self.hasher.hash_one(key)
     }
 
-    /// Asks memory for what [`Dedup::find`] will look at first.
+    /// Prefetches the memory that [`Dedup::find`] will read first.
     pub fn ask(&self, hash: u64) {
         self.index.ask(hash);
     }
 
-    /// Some time after [`Dedup::ask`]: for what it will look at next.
+    /// Prefetches the memory that a lookup will read next. Call it some time after [`Dedup::ask`].
     pub fn ask_further(&self, hash: u64) {
         self.index.ask_further(hash);
     }
 
-    /// What became of a message whose id is in the window.
+    /// The stored result for an id in the window.
     pub fn find(&self, hash: u64, key: &MessageKey) -> Option<(Stored, BodyHash)> {
         self.find_from(self.window_start(), hash, key)
     }
 
-    /// What became of a message whose id is in the window or in any generation that is still held.
+    /// The stored result for an id in the window, or in any older generation still in memory.
     pub fn find_held(&self, key: &MessageKey) -> Option<(Stored, BodyHash)> {
         self.find_from(self.held_start(), self.hash(key), key)
     }
@@ -131,12 +134,12 @@ impl Dedup {
         if reaches { Ok(()) } else { Err(Refusal::Retry) }
     }
 
-    /// Whether an id cannot have been accepted before the window began: its clock was at most 30 s ahead then.
+    /// Whether an id is too recent to have been accepted before the window began, allowing for 30 s of clock skew.
     pub fn is_inside(&self, id: ClientMsgId) -> bool {
         self.floor.is_none_or(|floor| time_of(id).0.saturating_sub(SKEW_MS) > floor.0)
     }
 
-    /// Whether an id cannot have been accepted by this log time: its clock was at most 30 s ahead then.
+    /// Whether an id is too recent to have been accepted by log time `time`, allowing for 30 s of clock skew.
     pub fn is_after(&self, id: ClientMsgId, time: TimeMs) -> bool {
         time_of(id).0.saturating_sub(SKEW_MS) > time.0
     }
@@ -162,7 +165,7 @@ impl Dedup {
         self.current = Generation { number, after: index, first: self.next, ended: TimeMs(0) };
     }
 
-    /// After every entry: lets generations leave the window.
+    /// Moves expired generations out of the window. Called after every entry.
     pub fn advance(&mut self, now: TimeMs) {
         while let Some(oldest) = self.window.front().copied() {
             if now.0 <= oldest.ended.0.saturating_add(WINDOW_MS) {
@@ -179,7 +182,7 @@ impl Dedup {
         self.window.front().unwrap_or(&self.current).after
     }
 
-    /// Lets go of generations that have left the window, up to this one: their segments are published here.
+    /// Frees the generations up to `upto` that have left the window. Their segments must be published here.
     pub fn release(&mut self, upto: u64) {
         while self.left.front().is_some_and(|oldest| oldest.number <= upto) {
             self.left.pop_front();
@@ -190,7 +193,7 @@ impl Dedup {
         }
     }
 
-    /// What defines the window, for digests.
+    /// The window's oldest generation and its floor, for digests.
     pub fn bounds(&self) -> (u64, Option<TimeMs>) {
         (self.window.front().unwrap_or(&self.current).number, self.floor)
     }
@@ -220,8 +223,8 @@ impl Dedup {
     }
 }
 
-/// All bits of a position, which is less than 2^32 above the first one held. What is no longer held comes out above
-/// every position there is.
+/// Expands a 32-bit position, which is less than 2^32 above the first one held. A position that is no longer held
+/// expands to a value above all existing ones.
 fn full_position(position: u32, first: u64) -> u64 {
     first + u64::from(position.wrapping_sub(first as u32))
 }

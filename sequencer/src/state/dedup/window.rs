@@ -1,4 +1,4 @@
-//! What defines the window, and filling it anew from the heads of sealed records.
+//! Saves the dedup window's bounds, and refills it from the heads of sealed records.
 
 use logstore::RecordHead;
 use logstore::id::{ConversationName, LogIndex, TimeMs};
@@ -8,13 +8,13 @@ use crate::Stored;
 use crate::state::EndedGeneration;
 
 impl Dedup {
-    /// What defines the window: its floor, and the generations of it that have ended.
+    /// The window's bounds: its floor and its ended generations.
     pub fn window(&self) -> (Option<TimeMs>, Vec<EndedGeneration>) {
         let ended = |g: &Generation| EndedGeneration { number: g.number, after: g.after, ended: g.ended };
         (self.floor, self.window.iter().map(ended).collect())
     }
 
-    /// A window without ids, as it is when entry `sealed_at` has ended the last of `ended`.
+    /// Creates an empty window with the bounds it had when entry `sealed_at` ended the last of `ended`.
     pub fn defined_by(floor: Option<TimeMs>, ended: &[EndedGeneration], sealed_at: LogIndex) -> Dedup {
         let generation =
             |e: &EndedGeneration| Generation { number: e.number, after: e.after, first: 0, ended: e.ended };
@@ -27,14 +27,14 @@ impl Dedup {
         }
     }
 
-    /// The entries of the generations that have ended: after the first, up to the second.
+    /// Each ended generation's number and entry range: above the first index, up to the second.
     pub fn parts(&self) -> impl Iterator<Item = (u64, LogIndex, LogIndex)> {
         let ends = self.window.iter().skip(1).chain([&self.current]).map(|next| next.after);
         self.window.iter().zip(ends).map(|(generation, end)| (generation.number, generation.after, end))
     }
 
-    /// Adds the id of a record that was accepted in a generation that has ended; one from before the window is passed
-    /// over. Generations are filled one after the other.
+    /// Adds the id of a record accepted in an ended generation, skipping any from before the window. Generations must
+    /// be filled in order.
     pub fn restore(&mut self, head: &RecordHead) -> Result<(), &'static str> {
         if head.index > self.current.after {
             return Err("it was accepted after the last Seal");
@@ -60,7 +60,7 @@ impl Dedup {
 }
 
 impl MessageKey {
-    /// Whether apply can let anybody append under this key.
+    /// Whether apply could ever accept a record with this key.
     pub fn is_possible(&self) -> bool {
         match self.conversation.name() {
             Some(ConversationName::Direct(low, high)) => self.sender == low || self.sender == high,

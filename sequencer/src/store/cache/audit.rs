@@ -1,7 +1,7 @@
-//! Whether a store is what its shard's segments say, for whoever looks at a stopped node.
+//! Offline check that a state store matches its shard's segments.
 //!
-//! What always holds: nothing is changed: whatever opening and checking would write stays in memory. What is not believed by a start
-//! is not compared: nothing is ever read from it.
+//! Invariants: nothing is modified, because the writes from opening and checking stay in memory. A store that startup
+//! would not trust is not compared, since nothing is ever read from it.
 
 use std::sync::Arc;
 
@@ -12,24 +12,24 @@ use logstore::{Manifest, SegmentSet};
 use super::{Mark, Opened, RowHasher, StateCache};
 use crate::{Error, Result};
 
-/// What was found of a store.
+/// The result of checking a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audit {
-    /// There is none.
+    /// There is no store.
     Absent,
-    /// It is not as of the end of a segment that the manifest lists: a start reads nothing from it, and makes it anew.
+    /// Its mark is not the end of a segment in the manifest. Startup ignores it and rebuilds it.
     NotBelieved,
-    /// All of it verifies, and it holds what the deltas up to its mark add up to, if these could be read.
+    /// It is intact, and matches the deltas up to its mark, if those could be read.
     Sound {
         /// Its mark.
         mark: Mark,
-        /// Of its rows; see [`StateCache::hash`].
+        /// The hash of its rows; see [`StateCache::hash`].
         hash: [u8; 32],
     },
 }
 
-/// Reads all of a shard's store, and compares it with the deltas of the segments, if these are given. `memory_bytes` bounds what of the
-/// store is kept in memory. [`Error::StoreDamaged`] if it is not what was written, or is not what the segments say.
+/// Reads a shard's whole store, and compares it with the deltas of the segments if they are given. `memory_bytes`
+/// limits the store's cache. Returns [`Error::StoreDamaged`] if it is corrupt or does not match the segments.
 pub fn audit(
     disk: &Arc<dyn Disk>,
     manifest: &Manifest,

@@ -1,8 +1,9 @@
-//! What redb sees as its storage: a file of ours, page by page with checksums, and a head that changes as a whole.
+//! redb's storage backend: a file of checksummed pages, with a header that is replaced atomically.
 //!
-//! What always holds: redb reads only what redb wrote at that place. It trusts what it reads (on other bytes it panics, or asks for
-//! any amount of memory, and an allocation that fails ends the process), so a page that does not verify is an error before redb
-//! has seen a byte of it. After a crash head and length are those of one sync, the last that returned or one that was under way.
+//! Invariants: redb only reads what it wrote at that position. It trusts its input: on other bytes it may panic or
+//! attempt an arbitrary allocation, whose failure ends the process. A page that fails its checksum is therefore an
+//! error before redb sees any of it. After a crash, the header and length come from a single sync, either the last
+//! completed one or one that was in progress.
 //!
 //! ```text
 //!  0             4096          8192         12296        16400
@@ -17,9 +18,9 @@
 //!         +------------+---------+-------+-----+------------+--------+------------+--------+------+
 //! ```
 //!
-//! A hash is XXH3-64 of all before it, seeded with the page's number (a head: with 0), so that a page in the wrong place does not
-//! verify. The head with the higher generation counts; each sync that changes it writes the other one. `length` is what
-//! redb takes for the length of its file.
+//! Each hash is the XXH3-64 of the bytes before it, seeded with the page number (0 for a header), so a misplaced page
+//! fails to verify. The header with the higher generation is current, and each sync that changes it writes the other
+//! copy. `length` is the file length that redb sees.
 
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -31,23 +32,23 @@ use parking_lot::Mutex;
 use redb::StorageBackend;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// What redb reads and writes at once, or multiples of it.
+/// redb's page size. It reads and writes multiples of this.
 const PAGE_BYTES: usize = 4096;
 /// A page and its hash.
 const SLOT_BYTES: usize = PAGE_BYTES + HASH_BYTES;
 const HASH_BYTES: usize = 8;
 const HEAD_BYTES: usize = 4096;
-/// Where page 1 is; page 0 is in the heads.
+/// The offset of page 1. Page 0 is stored in the headers.
 const PAGES_AT: u64 = 2 * HEAD_BYTES as u64;
-/// What redb uses of its page 0.
+/// The bytes of page 0 that redb uses.
 const FIRST_BYTES: usize = 512;
 const FIRST_AT: usize = 32;
 const MAGIC: [u8; 8] = *b"SKEINSTO";
 const VERSION: u32 = 1;
-/// Zeros are written in steps of so many slots.
+/// Slots zeroed per write.
 const ZERO_SLOTS: usize = 256;
 
-/// Why a file is not a store.
+/// The reason why a file cannot be opened as a store.
 #[derive(Debug)]
 pub(super) enum NotAStore {
     /// Neither head verifies, or they are another shard's, or pages are missing.
@@ -71,29 +72,29 @@ pub(super) struct PageFile {
     head: Mutex<Head>,
 }
 
-/// What is the same in memory and, after a sync, on disk.
+/// The header. It matches the one on disk after a sync.
 struct Head {
     generation: u64,
-    /// What redb takes for the length of its file.
+    /// The file length that redb sees.
     length: u64,
     first: [u8; FIRST_BYTES],
     /// Whether it differs from the newest head on disk.
     changed: bool,
-    /// Bytes the file has.
+    /// The actual file size.
     file_bytes: u64,
-    /// A sync has failed: what it was to make durable may be lost, whatever a later one says.
+    /// Whether a sync has failed. Its data may be lost, even if a later sync succeeds.
     failed: bool,
 }
 
 impl PageFile {
-    /// A store without anything in an empty file.
+    /// Creates an empty store in an empty file.
     pub fn create(file: Arc<dyn DataFile>, shard: ShardId) -> PageFile {
         let first = [0; FIRST_BYTES];
         let head = Head { generation: 0, length: 0, first, changed: true, file_bytes: PAGES_AT, failed: false };
         PageFile { file, shard, head: Mutex::new(head) }
     }
 
-    /// The store in a file that has one.
+    /// Opens the store in an existing file.
     pub fn open(file: Arc<dyn DataFile>, shard: ShardId) -> Result<PageFile, NotAStore> {
         let mut heads = Vec::new();
         for copy in 0..2 {
@@ -143,11 +144,11 @@ impl PageFile {
         self.file.write_at(&slots, place(offset))
     }
 
-    /// Makes the file as long as redb takes it for, new pages without content.
+    /// Grows the file to redb's new length, with zeroed pages.
     fn grow(&self, head: &mut Head, length: u64) -> io::Result<()> {
         let zeros = vec![0; ZERO_SLOTS * SLOT_BYTES];
         let (mut next, end) = (place(head.length), place(length));
-        // Pages that were given up a moment ago and not yet cut off.
+        // Zero the pages that were released but not yet truncated.
         while next < end.min(head.file_bytes) {
             let step = (end.min(head.file_bytes) - next).min(zeros.len() as u64);
             self.file.write_at(&zeros[..step as usize], next)?;
@@ -171,7 +172,7 @@ impl PageFile {
         head.changed = false;
         let needed = place(head.length);
         if head.file_bytes > needed {
-            // Only now: the head before this one may have counted on these pages.
+            // Truncate only after the sync, because the previous header may depend on these pages.
             self.file.set_len(needed)?;
             head.file_bytes = needed;
         }
@@ -248,7 +249,7 @@ impl fmt::Debug for PageFile {
     }
 }
 
-/// Where a page of redb's is in the file; for a length: where the last one ends.
+/// The file offset of the page at a redb offset. For a length, this is the end of the last page.
 fn place(offset: u64) -> u64 {
     (offset / PAGE_BYTES as u64).saturating_sub(1) * SLOT_BYTES as u64 + PAGES_AT
 }
@@ -275,7 +276,7 @@ fn encode_head(head: &Head, generation: u64, shard: ShardId) -> [u8; HEAD_BYTES]
     bytes
 }
 
-/// `Ok(None)`: it does not verify.
+/// Decodes a header. `Ok(None)` if it fails to verify.
 fn decode_head(bytes: &[u8; HEAD_BYTES], shard: ShardId) -> Result<Option<Head>, NotAStore> {
     let Some(head) = verified(bytes, 0).filter(|head| head[..8] == MAGIC) else { return Ok(None) };
     let u64_at = |at: usize| u64::from_le_bytes(*head[at..].first_chunk().expect("inside the head"));
@@ -292,7 +293,7 @@ fn decode_head(bytes: &[u8; HEAD_BYTES], shard: ShardId) -> Result<Option<Head>,
     Ok(Some(Head { generation, length, first, changed: false, file_bytes: 0, failed: false }))
 }
 
-/// Fills as much of `buffer` as the file has; states how much that was.
+/// Reads until `buffer` is full or the file ends, and returns the number of bytes read.
 fn read_full(file: &dyn DataFile, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
     let mut filled = 0;
     while filled < buffer.len() {

@@ -1,14 +1,18 @@
-//! The sealed state of one shard in a B-tree on disk: absorbs deltas, answers by key and prefix.
+//! The state store: one shard's sealed state in an on-disk B-tree. It applies ("absorbs") deltas, and is queried by key
+//! or prefix.
 //!
-//! What always holds: it is only a cache of the deltas in segments: nothing but deltas is written to it, and it can be
-//! thrown away at any time and made anew. Its mark names the last delta it has absorbed and is written in the same transaction
-//! as that delta's rows, so that after a crash it is as of one mark, whole. Bytes that are not what was written (file, page, value)
-//! are an error that says so, never a panic and never a wrong value.
+//! Invariants:
 //!
-//! One redb file a shard. `backend` is redb's storage over our files; it keeps bytes that are not redb's own from redb. What may still
-//! be wrong with a page that verifies is that it is an old one, whose newer life a disk has lost. redb may panic on a tree that does not
-//! fit together; such a panic is caught here, and the store counts as damaged from then on: nothing of it is read any more, so that no
-//! state a panic left half changed is ever seen.
+//! - It is only a cache of the deltas in segments. Nothing else is written to it, and it can be discarded and rebuilt
+//!   at any time.
+//! - Its mark identifies the last delta absorbed, and is written in the same transaction as that delta's rows. After a
+//!   crash the store is therefore consistent with one mark.
+//! - A corrupt file, page or value produces an error that says so, never a panic or a wrong value.
+//!
+//! Each shard has one redb file. `backend` implements redb's storage and keeps corrupt bytes away from it. A page with
+//! a valid checksum can still be stale, if the disk lost a newer write, and redb may panic on the inconsistent tree.
+//! Such a panic is caught here and marks the store as corrupt. Nothing more is read from it, so state that the panic
+//! left half changed is never seen.
 
 mod audit;
 mod backend;
@@ -35,14 +39,14 @@ const ROWS: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("rows"
 const MARKS: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("marks");
 const MARK: &[u8] = b"absorbed";
 
-/// Which delta a store has absorbed last; the default: none.
+/// Identifies the last delta that a store has absorbed. The default means none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Mark {
     /// The ordinal of the delta's segment.
     pub ordinal: u64,
     /// The last log index that segment covers.
     pub index: LogIndex,
-    /// The segment's logical identity: tells a store of other segments from this shard's own.
+    /// The segment's logical identity, which distinguishes this shard's store from one built from other segments.
     pub identity: [u8; 32],
 }
 
@@ -56,25 +60,25 @@ impl Mark {
 /// A key and its value.
 pub type KeyValue = (Bytes, Bytes);
 
-/// A store that was opened.
+/// The result of opening a store.
 pub struct Opened {
     /// The store.
     pub cache: StateCache,
-    /// Why what was there had to be thrown away: the store is empty now.
+    /// The reason why the existing file was discarded, if it was. The store is then empty.
     pub discarded: Option<String>,
 }
 
-/// The store of one shard. Reads go on while a delta is absorbed, and see it as a whole or not at all.
+/// One shard's state store. Reads continue while a delta is absorbed, and see all of it or none.
 pub struct StateCache {
     place: Place,
-    /// Gone while the store is closed or discarded.
+    /// `None` once the store is closed or discarded.
     database: Option<Database>,
     mark: Mutex<Mark>,
-    /// What was found to be wrong: from then on nothing is read or written.
+    /// The corruption found, if any. From then on nothing is read or written.
     damage: OnceLock<String>,
 }
 
-/// Makes the hash of rows that come in the order of keys: see [`StateCache::hash`].
+/// Hashes rows in key order; see [`StateCache::hash`].
 #[derive(Default)]
 struct RowHasher(blake3::Hasher);
 
@@ -90,7 +94,7 @@ impl RowHasher {
     }
 }
 
-/// Where a store is, and whose.
+/// A store's location, shard and cache size.
 struct Place {
     disk: Arc<dyn Disk>,
     path: String,
@@ -107,8 +111,8 @@ impl StateCache {
         format!("{}/{:05}.redb", Self::DIRECTORY, shard.0)
     }
 
-    /// Opens the store at `path`, an empty one if there is none. One that is damaged is discarded. `memory_bytes` bounds what
-    /// redb keeps of it in memory.
+    /// Opens the store at `path`, or creates an empty one. A corrupt store is discarded. `memory_bytes` limits redb's
+    /// cache.
     ///
     /// A file of a newer version is refused and left as it is.
     pub fn open(disk: Arc<dyn Disk>, path: &str, shard: ShardId, memory_bytes: usize) -> Result<Opened> {
@@ -128,25 +132,25 @@ impl StateCache {
         Ok(Opened { cache, discarded: None })
     }
 
-    /// What has been absorbed.
+    /// The mark of the last delta absorbed.
     pub fn mark(&self) -> Mark {
         *self.mark.lock()
     }
 
-    /// Throws everything away: the store is empty and has no mark. For one whose mark is ahead of the manifest's checkpoint or of
+    /// Replaces the store with an empty one. Use it when the mark is ahead of the manifest's checkpoint or belongs to
     /// other segments, and after [`Error::StoreDamaged`].
     pub fn discard(self) -> Result<StateCache> {
         StateCache::new(self.close()?.remove()?)
     }
 
-    /// Closes the store and opens it again: after an error of the disk redb does nothing more until then.
+    /// Closes and reopens the store. After a disk error, redb refuses all work until then.
     pub fn reopen(self) -> Result<Opened> {
         let Place { disk, path, shard, memory_bytes } = self.close()?;
         StateCache::open(disk, &path, shard, memory_bytes)
     }
 
-    /// Takes in a delta, durably: rows by ascending key, `None` where a value is gone. All of it and the mark, or, after an error (also one that
-    /// `rows` gives), nothing.
+    /// Durably applies a delta. Rows must be in ascending key order, with `None` for a deletion. Either all rows and
+    /// the mark are written, or, after any error including one from `rows`, nothing is.
     pub fn absorb<K, V>(&self, rows: impl IntoIterator<Item = Result<(K, Option<V>)>>, mark: Mark) -> Result<()>
     where
         K: AsRef<[u8]>,
@@ -167,7 +171,7 @@ impl StateCache {
         Ok(())
     }
 
-    /// The segment whose delta was absorbed last has become the end of a larger one: the mark names that from now on.
+    /// Updates the mark's identity after the last absorbed segment has become the end of a merged one.
     pub fn rename_absorbed(&self, identity: [u8; 32]) -> Result<()> {
         let mark = Mark { identity, ..self.mark() };
         self.guarded(|database| {
@@ -192,8 +196,8 @@ impl StateCache {
         })
     }
 
-    /// The rows whose keys begin with `prefix` and are above `after`, in order of key, up to about `bytes_max` of them and at least one. None: there
-    /// are no more.
+    /// The rows with keys that start with `prefix` and are above `after`, in key order: about `bytes_max` of them, but
+    /// at least one. An empty result means that there are no more.
     pub fn scan(&self, prefix: &[u8], after: Option<&[u8]>, bytes_max: usize) -> Result<Vec<KeyValue>> {
         self.guarded(|database| {
             let table = database.begin_read()?.open_table(ROWS)?;
@@ -215,8 +219,8 @@ impl StateCache {
         })
     }
 
-    /// BLAKE3 of all rows in order: for each the length of its key (u32), the key, the length of its value (u32), the value. Two
-    /// stores of the same deltas have the same, however they came to them.
+    /// The BLAKE3 hash of all rows in order, each as key length (u32), key, value length (u32), value. Stores built
+    /// from the same deltas have the same hash, however they were built.
     pub fn hash(&self) -> Result<[u8; 32]> {
         self.guarded(|database| {
             let table = database.begin_read()?.open_table(ROWS)?;
@@ -229,8 +233,8 @@ impl StateCache {
         })
     }
 
-    /// Reads every page and value and compares all checksums, redb's own included: the only look that finds a page whose
-    /// newest life a disk has lost. Gives the hash of all rows.
+    /// Reads every page and value and checks all checksums, including redb's own. This is the only check that finds a
+    /// stale page whose latest write the disk has lost. Returns the hash of all rows.
     pub fn verify(&mut self) -> Result<[u8; 32]> {
         let hash = self.hash()?;
         let Some(mut database) = self.database.take() else { return Err(self.place.damaged("it is closed")) };
@@ -280,7 +284,7 @@ impl StateCache {
         Ok(())
     }
 
-    /// Does something with redb. What is damage is remembered.
+    /// Runs a redb operation, catching panics and remembering any corruption.
     fn guarded<T>(&self, act: impl FnOnce(&Database) -> std::result::Result<T, Failed>) -> Result<T> {
         if let Some(what) = self.damage.get() {
             return Err(self.place.damaged(what));
@@ -312,7 +316,7 @@ impl Drop for StateCache {
 }
 
 impl Place {
-    /// The store that is there, if there is a file.
+    /// Opens the existing store. `None` if there is no file.
     fn open(&self) -> Result<Option<(Database, Mark)>> {
         let file = match self.disk.open(&self.path) {
             Ok(file) => file,
@@ -334,7 +338,7 @@ impl Place {
         opened.map(Some).map_err(|failed| self.error(failed))
     }
 
-    /// An empty store. It has its name only once it is whole.
+    /// Creates an empty store under a temporary name, and renames it once it is complete.
     fn create(&self) -> Result<Database> {
         let (directory, _) = self.path.rsplit_once('/').unwrap_or((StateCache::DIRECTORY, ""));
         let draft = format!("{}.tmp", self.path);
@@ -392,13 +396,13 @@ impl Place {
     }
 }
 
-/// Why something with redb did not come to its end.
+/// The reason why a redb operation failed.
 enum Failed {
     Redb(redb::Error),
     /// A value's own checksum does not match.
     Value,
     Damaged(String),
-    /// Not redb's fault.
+    /// An error from outside redb.
     Ours(Error),
 }
 
@@ -420,22 +424,22 @@ macro_rules! from_redb {
 
 from_redb!(redb::DatabaseError, redb::TransactionError, redb::TableError, redb::StorageError, redb::CommitError);
 
-/// Nothing of what a panic leaves is used again: the store counts as damaged.
+/// Catches a panic and reports it as corruption, so that nothing it left behind is used again.
 fn caught<T>(act: impl FnOnce() -> std::result::Result<T, Failed>) -> std::result::Result<T, Failed> {
     catch_unwind(AssertUnwindSafe(act)).unwrap_or_else(|_| Err(Failed::Damaged("redb panicked over it".to_owned())))
 }
 
-/// redb writes when it is dropped, and may find damage then.
+/// Drops the database, catching panics. redb writes when it is dropped, and may find corruption then.
 fn drop_database(database: Option<Database>) {
-    // What it would have told is found again at the next opening.
+    // Any such problem is found again when the store is next opened.
     let _ = caught(|| {
         drop(database);
         Ok(())
     });
 }
 
-/// Both phases of a commit are synced, so that what a crash leaves of an unfinished one is never looked at; and the free pages are
-/// written with it, so that opening after a crash need not walk all of the tree.
+/// Begins a write with quick repair. Both commit phases are synced, so the remains of an unfinished commit are never
+/// read after a crash. The free pages are written too, so reopening need not walk the whole tree.
 fn begin_write(database: &Database) -> std::result::Result<WriteTransaction, Failed> {
     let mut transaction = database.begin_write()?;
     transaction.set_quick_repair(true);
@@ -468,7 +472,7 @@ fn get_in(
     Ok(Some(Bytes::copy_from_slice(value)))
 }
 
-/// What the backend says of bytes that are not what was written.
+/// Whether this is an error with which the backend reports corruption.
 fn is_damage(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
 }

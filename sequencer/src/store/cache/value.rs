@@ -1,6 +1,6 @@
-//! Values as they are in a store: each with a checksum of its own.
+//! Encoding of the values in a state store, each with its own checksum.
 //!
-//! What always holds: a value under a key that is not its own does not verify.
+//! Invariant: a value stored under the wrong key fails to verify.
 //!
 //! ```text
 //!  0      4
@@ -10,7 +10,7 @@
 //!  +------+---------
 //! ```
 
-/// The bytes that are written, in `out`.
+/// Encodes a value into `out`, and returns the encoded bytes.
 pub(super) fn encode<'a>(out: &'a mut Vec<u8>, key: &[u8], value: &[u8]) -> &'a [u8] {
     out.clear();
     out.extend_from_slice(&crc(key, value).to_le_bytes());
@@ -18,7 +18,7 @@ pub(super) fn encode<'a>(out: &'a mut Vec<u8>, key: &[u8], value: &[u8]) -> &'a 
     out
 }
 
-/// The value in what was read; `None` if it does not verify.
+/// Decodes a stored value. `None` if its checksum does not match.
 pub(super) fn decode<'a>(key: &[u8], bytes: &'a [u8]) -> Option<&'a [u8]> {
     let (stated, value) = bytes.split_first_chunk()?;
     (u32::from_le_bytes(*stated) == crc(key, value)).then_some(value)

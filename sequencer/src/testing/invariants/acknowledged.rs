@@ -1,4 +1,4 @@
-//! What a client was told is stored is there, at its place, on every node, for good.
+//! Every acknowledged message is stored permanently on every node, at its acknowledged seq_id.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
 use crate::Stored;
 use crate::shard::{Sequencer, TailBatch};
 
-/// What a client was told.
+/// An acknowledgement that a client received.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Told {
     pub(crate) conversation: ConversationId,
@@ -18,7 +18,7 @@ pub(crate) struct Told {
     pub(crate) stored: Stored,
 }
 
-/// All records, and what of them clients were told that is not compared yet.
+/// All applied records, and the acknowledgements not yet checked against them.
 #[derive(Default)]
 pub(crate) struct Acknowledged {
     records: BTreeMap<(ConversationId, SeqId), RecordHead>,

@@ -1,4 +1,5 @@
-//! Effects from one shard to another arrive once each and in order, whoever leads the two, and however often and late they are sent.
+//! Effects between shards are applied exactly once and in order, whichever nodes lead them and however often or late
+//! the effects are sent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,11 +9,11 @@ use logstore::id::ShardId;
 use crate::shard::{Sequencer, TailBatch};
 use crate::{Batch, Command, Effect, Outcome};
 
-/// What was sent from shard to shard.
+/// The effects observed for each pair of shards.
 #[derive(Default)]
 pub(crate) struct EffectsArriveOnce {
     pairs: BTreeMap<(ShardId, ShardId), Pair>,
-    /// Commands that brought nothing new.
+    /// The number of commands that held no new effect.
     pub(crate) repeated: usize,
 }
 
@@ -37,7 +38,7 @@ impl EffectsArriveOnce {
         }
     }
 
-    /// All that was sent has arrived.
+    /// Checks that every effect sent has been applied.
     pub(crate) fn check_node(&self, node: &Arc<Sequencer>) {
         for (from, to) in self.pairs.keys() {
             let sent = node.shard(*from).unwrap().read(|state, _| state.last_effect_for(*to));
@@ -50,7 +51,8 @@ impl EffectsArriveOnce {
 }
 
 impl Pair {
-    /// Whether any of them is new. A number names one effect for ever, and is applied right after the one before.
+    /// Records a batch of effects, and returns whether any is new. A number must always identify the same effect, and
+    /// be applied right after its predecessor.
     fn arrive(&mut self, first: u64, effects: Vec<Effect>, last: u64) -> bool {
         let known = self.applied.len();
         for (number, effect) in (first as usize..).zip(effects) {

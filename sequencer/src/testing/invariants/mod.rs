@@ -1,5 +1,5 @@
-//! What has to hold in every history, one a file: while everything breaks, entry by entry, as nodes apply them; and when all is whole
-//! again and nothing moves.
+//! The invariants that every simulation must satisfy, one per file. Some are checked entry by entry during faults, and
+//! the rest once the cluster has healed and is idle.
 
 mod accounts_are_made;
 mod acknowledged;
@@ -22,7 +22,7 @@ pub(crate) use acknowledged::Told;
 pub(crate) use same_state::digests;
 pub(crate) use senders_order::body;
 
-/// All of them.
+/// All invariant checkers.
 #[derive(Default)]
 pub(crate) struct Invariants {
     one_order: one_order::OneOrder,
@@ -35,7 +35,7 @@ pub(crate) struct Invariants {
 }
 
 impl Invariants {
-    /// A node has applied an entry. Each does so in order, and again from some place on when it has lost power.
+    /// Observes an entry applied by a node. Each node applies entries in order, and repeats some after a power loss.
     pub(crate) fn applied(&mut self, node: NodeId, entry: &Arc<TailBatch>) {
         if !self.one_order.is_news(node, entry) {
             return;
@@ -48,17 +48,17 @@ impl Invariants {
         self.effects.applied(entry);
     }
 
-    /// A client was told that a message of it is stored, by a node that had applied it.
+    /// Observes an acknowledgement from a node that had applied the message.
     pub(crate) fn told(&mut self, told: Told) {
         self.acknowledged.told(told);
     }
 
-    /// All that was applied anywhere up to now is known here.
+    /// Checks the acknowledgements. Every entry applied anywhere so far must have been observed.
     pub(crate) fn check(&mut self) {
         self.acknowledged.check();
     }
 
-    /// Everything is whole, and nothing moves any more.
+    /// Runs the final checks on a healed and idle cluster.
     pub(crate) async fn check_whole(&self, nodes: &[Arc<Sequencer>], claimed: &[UserId]) {
         same_state::check(nodes);
         same_segments::check(nodes);
@@ -69,7 +69,7 @@ impl Invariants {
         }
     }
 
-    /// Commands of effects that came again when they were applied already.
+    /// The number of effect commands that were redelivered after being applied.
     pub(crate) fn effects_repeated(&self) -> usize {
         self.effects.repeated
     }

@@ -1,4 +1,5 @@
-//! There is one order: an entry is the same, and does the same, wherever and however often it is applied.
+//! All replicas agree on one order: an entry has the same content and the same results wherever and however often it is
+//! applied.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ pub(crate) struct OneOrder {
 }
 
 impl OneOrder {
-    /// Whether nobody has applied this entry before; each is news once, in order.
+    /// Whether this is the first time that any node has applied this entry. That is true once per entry, in log order.
     pub(crate) fn is_news(&mut self, node: NodeId, entry: &Arc<TailBatch>) -> bool {
         let (shard, index) = (entry.applied.shard, entry.applied.index);
         let known = self.entries.entry(shard).or_default();

@@ -1,4 +1,4 @@
-//! Replicas that have applied the same have the same state.
+//! Replicas that have applied the same entries have the same state.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What a client sends to a conversation is there in its order, without a hole, also while it is sending.
+//! A client's messages to a conversation are stored in the order sent and without gaps, at all times.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ pub(crate) fn body(number: usize) -> Bytes {
     Bytes::from(number.to_string())
 }
 
-/// How many messages of each are there.
+/// The number of messages stored per conversation and sender.
 #[derive(Default)]
 pub(crate) struct SendersOrder {
     stored: BTreeMap<(ConversationId, UserId), usize>,

@@ -6,7 +6,7 @@ use logstore::id::{ClientMsgId, ConversationId, UserId};
 
 use crate::shard::TailBatch;
 
-/// What is stored.
+/// The keys of all stored messages.
 #[derive(Default)]
 pub(crate) struct StoredOnce {
     ids: BTreeSet<(ConversationId, UserId, ClientMsgId)>,
