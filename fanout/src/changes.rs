@@ -1,7 +1,10 @@
-//! What has become of messages, as one reader may know it: their newest content, and what others make of them.
+//! Applies edits and reactions to messages, as visible to one reader.
 //!
-//! What always holds: an edit counts for who sees its record, so that whoever has left keeps what he knew; what reactions have come to is
-//! for members; who does not see a message does not learn from a record that changes it what it says.
+//! Invariants:
+//!
+//! - An edit applies only for readers who can see its record, so a former member keeps the version they knew.
+//! - Reaction counts are visible only to current members.
+//! - A reader who cannot see a message cannot learn its content from a record that changes it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,38 +20,38 @@ use crate::pages::RecordSource;
 use crate::quotes::unquote;
 use crate::visible::Visible;
 
-/// What has become of a message.
+/// A message's edits and reactions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// How often it was edited.
+    /// Number of edits.
     pub edits: u32,
-    /// When it was edited last; 0: never.
+    /// Time of the last edit, or 0 if there is none.
     pub edited_at: TimeMs,
-    /// What it has been reacted with.
+    /// Its reactions.
     pub reactions: Vec<ReactionCount>,
 }
 
-/// How many have reacted with something.
+/// The count of one reaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReactionCount {
     /// An emoji or a short word.
     pub text: String,
-    /// How many have.
+    /// Number of users who reacted with it.
     pub count: u32,
-    /// Whether the reader has.
+    /// Whether the reader is one of them.
     pub is_own: bool,
 }
 
-/// What one look at the state says of some messages.
+/// The changes to a set of messages, taken from one state view.
 #[derive(Debug, Default)]
 pub(crate) struct Known {
-    /// Ascending.
+    /// In ascending seq_id order.
     messages: Vec<Seen>,
-    /// What of their conversation is gone.
+    /// Records what has been removed from their conversation.
     upkeep: Option<Arc<Upkeep>>,
 }
 
-/// What a reader may know of one message.
+/// The changes to one message that are visible to the reader.
 #[derive(Debug)]
 struct Seen {
     seq: SeqId,
@@ -58,7 +61,8 @@ struct Seen {
 }
 
 impl Known {
-    /// What has become of these messages. Between them may lie a million others: only their own rows are looked at.
+    /// Looks up the changes to these messages. Reads only their own rows, since a million other messages may lie
+    /// between them.
     pub fn look(state: &Look<'_>, conversation: ConversationId, reader: UserId, records: &[Record]) -> Known {
         let upkeep = state.conversation(conversation).and_then(|row| row.upkeep.clone());
         let (Some(upkeep), Some(member)) = (upkeep, state.member(conversation, reader)) else {
@@ -76,8 +80,9 @@ impl Known {
         Known { messages, upkeep: Some(upkeep) }
     }
 
-    /// Gives messages their newest content, without the words of others that are gone, and says what else has become of them. Edits may make
-    /// a page much longer than it was when its records were chosen: what comes after `bytes_max` is taken out of it.
+    /// Replaces each message's content with its newest version, removes quotes of content that is gone, and returns the
+    /// messages' changes. Edits can make a page much larger than when its records were selected, so it is truncated
+    /// after `bytes_max`.
     pub async fn fold(
         self,
         source: &impl RecordSource,
@@ -104,7 +109,7 @@ impl Known {
         Ok(changes)
     }
 
-    /// What is known of a message that is there.
+    /// The changes to a message, unless it has been removed.
     fn of(&self, record: &Record) -> Option<&Seen> {
         let at = self.messages.binary_search_by_key(&record.head.seq, |seen| seen.seq).ok()?;
         (record.head.body != BodyPlace::Removed).then(|| &self.messages[at])
@@ -133,7 +138,7 @@ impl Seen {
         Seen { seq: changed.seq, edits, reactions }
     }
 
-    /// Gives the message its newest content, and says what has become of it.
+    /// Applies the message's newest content and returns its changes.
     async fn tell(
         &self,
         source: &impl RecordSource,
@@ -148,7 +153,8 @@ impl Seen {
     }
 }
 
-/// Gives a message the content that an edit has; tells when that was. What was removed of an edit was removed of the message.
+/// Replaces a message's content with an edit's, and returns the edit's time. If the edit's content was removed, so is
+/// the message's.
 async fn take_over(
     source: &impl RecordSource,
     conversation: ConversationId,
@@ -170,7 +176,7 @@ async fn take_over(
     Ok(found.head.time)
 }
 
-/// Takes out of records that change messages what they say of those that their reader does not see.
+/// Strips the content from records that change a message which the reader cannot see.
 pub(crate) fn veil(records: &mut [Record], visible: &Visible) {
     for record in records {
         let changed = changed_by(record.head.kind, &record.body);
@@ -180,7 +186,7 @@ pub(crate) fn veil(records: &mut [Record], visible: &Visible) {
     }
 }
 
-/// The same of one whose reader is known not to see what it changes.
+/// Strips the content from one such record.
 pub(crate) fn veil_one(record: &mut Record) {
     record.body = without_content(record.head.kind, &record.body);
     record.head.body = BodyPlace::Removed;

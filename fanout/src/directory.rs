@@ -1,4 +1,4 @@
-//! What segments hold of which conversations, read from their directories.
+//! Streams the directories of segments, which list the conversations that each segment holds.
 
 use std::sync::Arc;
 
@@ -9,21 +9,21 @@ use tokio::sync::mpsc;
 
 use crate::Fault;
 
-/// Rows handed over at once: who takes them may look at each under one lock.
+/// Rows per batch. The receiver may process a whole batch under one lock.
 const ROWS: usize = 256;
 
-/// The directory rows of conversations with records above an entry, oldest segment first, some at a time; read off the async workers, no
-/// further ahead than is asked for.
+/// Streams the directory rows of conversations with records above entry `after`, in batches, oldest segment first.
+/// Reads off the async workers, and only as fast as the rows are consumed.
 pub(crate) fn rows(set: Arc<SegmentSet>, after: LogIndex) -> mpsc::Receiver<Result<Vec<DirectoryRow>, Fault>> {
     let (send, receive) = mpsc::channel(1);
     tokio::task::spawn_blocking(move || {
-        // Whoever asked may have gone, or an error was told: nothing more is wanted then.
+        // An early end means that the receiver is gone or was sent an error, so there is nothing more to do.
         let _ = send_rows(&set, after, &send);
     });
     receive
 }
 
-/// `None`: it ended early.
+/// Returns `None` if it ended early.
 fn send_rows(set: &SegmentSet, after: LogIndex, to: &mpsc::Sender<Result<Vec<DirectoryRow>, Fault>>) -> Option<()> {
     for segment in set.segments().iter().filter(|segment| segment.span().upto > after) {
         let is_after = |row: &Result<DirectoryRow, _>| row.as_ref().map_or(true, |row| row.last_index > after);

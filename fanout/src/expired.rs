@@ -1,7 +1,7 @@
-//! What has disappeared of a conversation, left out of what its readers see.
+//! Excludes a conversation's expired messages from what its readers see.
 //!
-//! What always holds: log times of a conversation never fall, so of messages that last equally long the older ones go first: a few records are
-//! looked at to find the first that is left, and none of those before it.
+//! Invariant: a conversation's log times never decrease, so messages with the same lifetime expire oldest first.
+//! Finding the first unexpired message therefore reads only a few records, not all that precede it.
 
 use logstore::Lifetime;
 use logstore::id::{ConversationId, SeqId, TimeMs};
@@ -10,7 +10,7 @@ use sequencer::Result;
 use crate::pages::{RecordSource, first_since};
 use crate::visible::Visible;
 
-/// The part of what is visible whose time is not over.
+/// Returns the part of `visible` that has not expired.
 pub(crate) async fn unexpired(
     source: &impl RecordSource,
     conversation: ConversationId,

@@ -1,6 +1,7 @@
-//! What a message says beside its content: whom it mentions, what it answers, how it is shown where there is little room.
+//! Message extras: mentions, the quoted message, a preview and attached media.
 //!
-//! It lies before the content in the stored body, as the client wrote it, and the record's kind says so ([`RecordKind::EXTRAS`]):
+//! They precede the content in the stored body, exactly as the client encoded them. A flag in the record's kind marks
+//! their presence ([`RecordKind::EXTRAS`]):
 //!
 //! ```text
 //!  +-------------+----------------------+---------
@@ -9,7 +10,7 @@
 //!  +-------------+----------------------+---------
 //! ```
 //!
-//! What always holds: a message that says nothing of this is stored as its content alone; neither the log nor apply looks here.
+//! Invariants: a message without extras is stored as its content alone. Neither the log nor apply parses extras.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use logstore::RecordKind;
@@ -23,77 +24,77 @@ use crate::{Code, Fault};
 /// `Extras` of the client protocol.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Extras {
-    /// Plain text that stands for the content in lists and notifications.
+    /// Plain text shown in place of the content in lists and notifications.
     #[prost(string, tag = "1")]
     pub preview: String,
-    /// Users it calls.
+    /// The users it mentions.
     #[prost(fixed64, repeated, tag = "2")]
     pub mentions: Vec<u64>,
-    /// It calls every member.
+    /// Whether it mentions every member.
     #[prost(bool, tag = "3")]
     pub mentions_all: bool,
-    /// The message that it answers.
+    /// The message it replies to.
     #[prost(message, optional, tag = "4")]
     pub reply_to: Option<Quote>,
-    /// What was uploaded for it.
+    /// The ids of its attached media.
     #[prost(fixed64, repeated, tag = "6")]
     pub media: Vec<u64>,
 }
 
-/// The part of [`Extras`] that says what was uploaded: reading it takes no memory for the others.
+/// The media field of [`Extras`]. Decoding only this allocates nothing for the other fields.
 #[derive(Clone, PartialEq, Eq, Message)]
 struct OnlyMedia {
     #[prost(fixed64, repeated, tag = "6")]
     media: Vec<u64>,
 }
 
-/// `Quote` of the client protocol: a message as somebody who answers it shows it.
+/// `Quote` of the client protocol: a message as shown in a reply to it.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Quote {
-    /// Its place in the same conversation.
+    /// Its seq_id in the same conversation.
     #[prost(uint64, tag = "1")]
     pub seq_id: u64,
-    /// Who sent it.
+    /// Its sender.
     #[prost(fixed64, tag = "2")]
     pub sender: u64,
-    /// What of it is shown.
+    /// The excerpt shown.
     #[prost(string, tag = "3")]
     pub preview: String,
 }
 
-/// Longest preview: some lines on a telephone.
+/// Maximum size of a preview: a few lines on a phone.
 pub const PREVIEW_BYTES_MAX: usize = 512;
-/// Users that one message calls by name; whoever means more means all.
+/// Maximum number of users that one message mentions individually. For more, use `mentions_all`.
 pub const MENTIONS_MAX: usize = 100;
-/// Uploads that one message refers to: an album.
+/// Maximum number of media attached to one message: enough for an album.
 pub const MEDIA_MAX: usize = 30;
 /// Two previews, all mentions, and room for fields that this version does not know.
 pub(crate) const EXTRAS_BYTES_MAX: usize = 4096;
 
 impl Extras {
-    /// Whether it says nothing.
+    /// Whether no field is set.
     pub fn is_empty(&self) -> bool {
         *self == Extras::default()
     }
 
-    /// Whether it calls this user.
+    /// Whether it mentions this user.
     pub fn calls(&self, user: UserId) -> bool {
         self.mentions_all || self.mentions.contains(&user.0)
     }
 
-    /// Whether it is more for this user than for others: it calls him, or answers something of his.
+    /// Whether it mentions this user or replies to one of their messages.
     pub fn concerns(&self, user: UserId) -> bool {
         self.calls(user) || self.reply_to.as_ref().is_some_and(|quote| quote.sender == user.0)
     }
 
-    /// What a stored body says beside its content; nothing if it makes no sense.
+    /// Decodes the extras of a stored body. Returns empty extras if they are malformed.
     pub fn of(kind: RecordKind, body: &[u8]) -> Extras {
         let (extras, _) = split(kind, body);
         Extras::decode(extras).unwrap_or_default()
     }
 }
 
-/// A body that begins with extras, which are not empty.
+/// Builds a body from non-empty extras and content.
 pub fn join(extras: &[u8], content: &[u8]) -> Bytes {
     let length = extras.len() as u64;
     let mut body = BytesMut::with_capacity(encoded_len_varint(length) + extras.len() + content.len());
@@ -103,7 +104,7 @@ pub fn join(extras: &[u8], content: &[u8]) -> Bytes {
     body.freeze()
 }
 
-/// The extras and the content of a stored body. One that does not begin as it should is all content.
+/// Splits a stored body into extras and content. A body with a malformed prefix is treated as all content.
 pub fn split(kind: RecordKind, body: &[u8]) -> (&[u8], &[u8]) {
     let parts = if kind.has_extras() { try_split(body) } else { None };
     parts.unwrap_or((&[], body))
@@ -115,7 +116,7 @@ pub fn media_of(kind: RecordKind, body: &[u8]) -> Vec<MediaId> {
     OnlyMedia::decode(extras).unwrap_or_default().media.into_iter().map(MediaId).collect()
 }
 
-/// Whether a record refers to something that was uploaded.
+/// Whether a record refers to this media.
 pub(crate) fn refers_to(record: &Record, media: MediaId) -> bool {
     media_of(record.head.kind, &record.body).contains(&media)
 }
@@ -126,7 +127,7 @@ fn try_split(body: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(length).filter(|(extras, _)| !extras.is_empty())
 }
 
-/// What is wrong with the extras of a message of a kind that has them.
+/// Validates the extras of a message whose kind says that it has some.
 pub(crate) fn check(extras: &[u8]) -> Option<Fault> {
     let too_long = |what: &str, most: usize| Some(Fault::new(Code::TooLong, format!("{what}: at most {most} bytes")));
     if extras.is_empty() || extras.len() > EXTRAS_BYTES_MAX {

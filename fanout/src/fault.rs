@@ -1,10 +1,10 @@
-//! What a request can be answered with instead of what it asked for.
+//! Request errors and their codes.
 
 use std::time::Duration;
 
 macro_rules! codes {
     ($($(#[$doc:meta])* $item:ident = $value:literal, $text:literal;)*) => {
-        /// A stable number for a client to act on. Never reused.
+        /// A stable error code that clients can act on. Numbers are never reused.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         #[repr(u32)]
         #[non_exhaustive]
@@ -33,32 +33,32 @@ macro_rules! codes {
 }
 
 codes! {
-    // 1xx: the frame or body is not what the protocol says.
+    // 1xx: the frame or body violates the protocol.
     /// No such operation.
     UnknownOperation = 100, "unknown_operation";
     /// The body does not parse.
     BadBody = 101, "bad_body";
-    /// A field has a value that is never right.
+    /// A field has an invalid value.
     BadField = 102, "bad_field";
-    /// The protocol version is not spoken here.
+    /// The protocol version is not supported.
     BadVersion = 103, "bad_version";
     /// Framing is broken; the connection closes.
     BadFrame = 104, "bad_frame";
     /// The operation needs a `hello` first, or came twice.
     BadState = 105, "bad_state";
-    // 2xx: who you are.
-    /// No token, or one that is not ours, expired, or forged.
+    // 2xx: authentication and authorization.
+    /// The token is missing, expired, forged, or from another server.
     Unauthenticated = 200, "unauthenticated";
     /// Wrong name or password.
     BadCredentials = 201, "bad_credentials";
     /// The token's role does not allow this.
     Forbidden = 202, "forbidden";
-    /// The session is over: sign in again.
+    /// The session has ended. Sign in again.
     SessionOver = 203, "session_over";
-    // 3xx: what you ask for.
+    // 3xx: the request cannot be carried out as given.
     /// No such account.
     NoSuchUser = 300, "no_such_user";
-    /// No such conversation, or not yours to see.
+    /// The conversation does not exist or is not visible to you.
     NoSuchConversation = 301, "no_such_conversation";
     /// You are not a member.
     NotMember = 302, "not_member";
@@ -76,99 +76,99 @@ codes! {
     NotUtf8 = 308, "not_utf8";
     /// More items than one request may have.
     TooMany = 309, "too_many";
-    /// A range that is reversed or absurd.
+    /// The range is reversed or far too large.
     BadRange = 310, "bad_range";
     /// The cursor is ahead of the head.
     CursorAhead = 311, "cursor_ahead";
-    /// The same client_msg_id with another body.
+    /// The client_msg_id was already used with a different body.
     IdempotencyConflict = 312, "idempotency_conflict";
     /// The client_msg_id's time is ahead of the server's: correct the clock from `hello`.
     ClockSkew = 313, "clock_skew";
-    /// The client_msg_id is too old to be told apart from others.
+    /// The client_msg_id is too old to be checked for duplicates.
     Expired = 314, "expired";
-    /// A table is at its limit.
+    /// A limit on the number of stored items has been reached.
     LimitReached = 315, "limit_reached";
-    /// The conversation is being imported: it is there when all of it is.
+    /// The conversation is being imported, and is unavailable until that finishes.
     Importing = 316, "importing";
-    /// The conversation has records: nothing is imported into it.
+    /// The conversation already has records, so nothing can be imported into it.
     NotEmpty = 317, "not_empty";
     /// An administrator has disabled the account.
     AccountDisabled = 320, "account_disabled";
-    /// The invite code is wrong, and without one nobody registers here.
+    /// Registration requires an invite code, and this one is wrong.
     BadInvite = 321, "bad_invite";
-    /// Nobody has asked for this friendship, or the request is over.
+    /// There is no pending friend request.
     NoRequest = 322, "no_request";
-    /// Members, or you, may not write for now.
+    /// You, or all members, are muted for now.
     Muted = 330, "muted";
-    /// Only owner and admins write here.
+    /// Only the owner and admins may write here.
     AdminsPost = 331, "admins_post";
     /// The group is dissolved.
     Dissolved = 332, "dissolved";
-    /// Nobody has invited, or asked.
+    /// There is no pending invitation or join request.
     NotPending = 333, "not_pending";
-    /// You have written just now, and members wait between messages here: write a new one after `retry_after_ms`.
+    /// The group is in slow mode and you wrote too recently. Send a new message after `retry_after_ms`.
     SlowMode = 334, "slow_mode";
-    /// The link is over, used up or taken back, or never was one.
+    /// The link is expired, used up, revoked or unknown.
     NoSuchLink = 335, "no_such_link";
-    /// No such media, or not yours to see.
+    /// The media does not exist or is not visible to you.
     NoSuchMedia = 340, "no_such_media";
-    /// The media is announced, and not uploaded yet.
+    /// The media has been created but not yet uploaded.
     NotUploaded = 341, "not_uploaded";
-    /// A bot's key is not good for this.
+    /// The bot's key lacks the required scope.
     ScopeMissing = 350, "scope_missing";
-    /// Whoever is asked before a message is taken does not want it; the words are his.
+    /// The pre-send hook rejected the message. The error text is the hook's reason.
     Declined = 355, "declined";
-    /// He did not answer in time, and nothing is taken without that.
+    /// The pre-send hook did not respond in time, and unchecked messages are not accepted.
     Unchecked = 356, "unchecked";
-    // 4xx: not now.
+    // 4xx: temporary conditions.
     /// A queue is full: try again after `retry_after_ms`.
     Busy = 400, "busy";
-    /// An earlier message of the same pipeline was not taken: send again in order with a higher epoch.
+    /// An earlier message in the same pipeline was not accepted. Resend in order, with a higher epoch.
     PredecessorFailed = 401, "predecessor_failed";
     /// Too many requests.
     RateLimited = 402, "rate_limited";
-    /// The disk has no room that is certain; reads go on.
+    /// No disk space can be guaranteed for writes. Reads still work.
     NoSpace = 403, "no_space";
     /// The server is stopping: reconnect.
     Draining = 404, "draining";
     /// The shard did not answer in time; the outcome is unknown: retry under the same id.
     Timeout = 405, "timeout";
-    /// The log here is damaged: the node serves what is sound of it, and takes nothing new.
+    /// This node's log is corrupt. It serves the intact data and accepts no writes.
     ReadOnly = 406, "read_only";
     /// The shard has no leader, or a majority of its nodes cannot be reached. The outcome is unknown: retry under the same id after
     /// `retry_after_ms`.
     Unavailable = 407, "unavailable";
-    /// Something of ours failed.
+    /// An internal server error.
     Internal = 500, "internal";
-    /// What is asked for lies in a part of the log that is damaged; the rest is served.
+    /// The requested data is in a corrupt part of the log. Other data is still served.
     Damaged = 501, "damaged";
 }
 
-/// A typed refusal.
+/// A typed request error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}: {message}", code.name())]
 pub struct Fault {
-    /// For programs.
+    /// The error code.
     pub code: Code,
-    /// For people.
+    /// A human-readable description.
     pub message: String,
-    /// When trying again makes sense; zero: not as it is.
+    /// How long to wait before retrying. Zero means the request should not be retried unchanged.
     pub retry_after: Duration,
 }
 
 impl Fault {
-    /// A refusal that repeating does not change.
+    /// Creates a permanent error.
     pub fn new(code: Code, message: impl Into<String>) -> Fault {
         Fault { code, message: message.into(), retry_after: Duration::ZERO }
     }
 
-    /// A refusal of the moment.
+    /// Creates a temporary error with a retry delay.
     pub fn later(code: Code, message: impl Into<String>, retry_after: Duration) -> Fault {
         Fault { code, message: message.into(), retry_after }
     }
 
-    /// Whether the message that it refuses may be taken later as it is, so that nothing may follow it before. Who writes too fast for a group's
-    /// slow mode writes a new one.
+    /// Whether the refused message may be accepted later unchanged, so that no later message may overtake it. A refusal
+    /// by a group's slow mode does not count: the user must send a new message.
     pub fn is_of_the_moment(&self) -> bool {
         !self.retry_after.is_zero() && self.code != Code::SlowMode
     }

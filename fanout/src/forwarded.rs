@@ -1,5 +1,5 @@
-//! What a message of kind [`RecordKind::MERGED`](logstore::RecordKind::MERGED) says: messages of another conversation, as whoever sent them on
-//! has seen them. The server writes it, and nobody else.
+//! The content of a [`RecordKind::MERGED`](logstore::RecordKind::MERGED) message: messages forwarded from another
+//! conversation, as the forwarding user saw them. Only the server writes it.
 
 use bytes::Bytes;
 use prost::Message;
@@ -7,7 +7,7 @@ use prost::Message;
 /// `Forwarded` of the client protocol.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Forwarded {
-    /// In the order they had.
+    /// The messages, in their original order.
     #[prost(message, repeated, tag = "1")]
     pub messages: Vec<ForwardedMessage>,
 }
@@ -15,22 +15,22 @@ pub struct Forwarded {
 /// `ForwardedMessage` of the client protocol.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct ForwardedMessage {
-    /// Who had sent it.
+    /// The original sender.
     #[prost(fixed64, tag = "1")]
     pub sender: u64,
-    /// When, by the log's time.
+    /// When it was sent, in log time.
     #[prost(uint64, tag = "2")]
     pub sent_at_ms: u64,
-    /// What it is.
+    /// Its record kind.
     #[prost(uint32, tag = "3")]
     pub kind: u32,
-    /// What it said when it was sent on.
+    /// Its content at the time it was forwarded.
     #[prost(bytes = "bytes", tag = "4")]
     pub content: Bytes,
-    /// What stands for that where there is little room.
+    /// Its preview text.
     #[prost(string, tag = "5")]
     pub preview: String,
-    /// What was uploaded for it.
+    /// The ids of its attached media.
     #[prost(fixed64, repeated, tag = "6")]
     pub media: Vec<u64>,
 }

@@ -1,25 +1,27 @@
-//! Long work lets others go first, between two of its steps: tasks that are ready, and threads.
+//! Cooperative yielding for long-running work. Between steps, it lets other ready tasks and threads run.
 //!
-//! A crowd, or a device that has missed much, keeps workers busy, and the system lets a busy thread finish its slice of some milliseconds: so long the journal's thread would
-//! wait, with everybody's messages.
+//! Fan-out to a large group or a long catch-up keeps workers busy, and the OS lets a busy thread finish its time slice
+//! of several milliseconds. The journal's thread, and with it every message, would have to wait that long.
 //!
-//! And it rests now and then. A container or virtual machine that has used up its quota of CPU is stopped altogether until the next tenth of a
-//! second begins: whatever keeps all cores busy, at whatever priority, has that happen to everybody.
+//! Long work also sleeps periodically. A container or virtual machine that uses up its CPU quota is suspended until the
+//! next 100 ms period. Anything that keeps all cores busy, at any priority, would make that happen to all work.
 //!
-//! What always holds: beside a program that takes all it gets, where each step would cost a slice, a thread still has an eighth of its core.
+//! Invariant: next to a CPU-bound program, where every yield would cost a time slice, a thread still gets an eighth of
+//! its core.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// All long work of a process goes on for so long, and then rests (benches/README.md).
+/// A process's long-running work runs for this long and then sleeps (benches/README.md).
 const STINT: Duration = Duration::from_millis(5);
-/// At least: timers round up to the next millisecond.
+/// Minimum sleep. Timers round up to the next millisecond.
 const REST: Duration = Duration::from_millis(1);
-/// Those who give the core back within this time give way too, or had little to do.
+/// A thread that returns the core within this time is also yielding, or had little to do.
 const BRIEF: Duration = Duration::from_millis(1);
-/// So many threads may give way to each other on one core: the workers of a gateway and a core that the system has put there together.
+/// Number of threads that may be yielding to each other on one CPU core, as when the OS puts a gateway's and a core's
+/// workers together.
 const SHARING: u32 = 4;
 
 static PACE: Mutex<Option<Pace>> = Mutex::new(None);
@@ -28,7 +30,7 @@ thread_local! {
     static KEPT_UNTIL: Cell<Instant> = Cell::new(Instant::now());
 }
 
-/// Returns when whoever was ready has had a turn.
+/// Yields, and returns once other ready tasks have had a turn.
 pub async fn give_way() {
     let now = Instant::now();
     let rest = PACE.lock().get_or_insert(Pace { begins: now, last_step: now }).step(now);
@@ -39,15 +41,15 @@ pub async fn give_way() {
     offer_core(Instant::now, std::thread::yield_now);
 }
 
-/// Stints and rests.
+/// The schedule of work periods and sleeps.
 struct Pace {
-    /// Of this stint; during a rest, of the next.
+    /// The start of the current work period or, during a sleep, of the next.
     begins: Instant,
     last_step: Instant,
 }
 
 impl Pace {
-    /// How long to rest after a step.
+    /// Returns how long to sleep after a step.
     fn step(&mut self, now: Instant) -> Duration {
         let has_rested = now >= self.last_step + REST;
         self.last_step = now;
@@ -65,7 +67,8 @@ fn offer_core(now: impl Fn() -> Instant, offer: impl FnOnce()) {
     if before >= KEPT_UNTIL.get() {
         offer();
         let after = now();
-        // Less than each of the others had, or after one long wait all would keep it longer each time.
+        // Keep the core for less time than each of the others had it. Otherwise, after one long wait, every thread
+        // would keep it longer each round.
         KEPT_UNTIL.set(after + (after - before).saturating_sub(BRIEF) / SHARING);
     }
 }

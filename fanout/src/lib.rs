@@ -1,7 +1,7 @@
-//! Brings messages to people: the services that turn requests into commands, and what turns committed
+//! Skein's business logic and delivery: services that turn requests into commands, and tails that turn committed
 //! entries into deliveries.
 //!
-//! fanout never assigns a number and never delivers what is not committed.
+//! This crate never assigns a sequence number and never delivers uncommitted data.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod before_send;

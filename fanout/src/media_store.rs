@@ -1,6 +1,6 @@
-//! Where the bytes of media are, as the rules of media see it.
+//! The media service's interface to the store that holds the bytes.
 //!
-//! Clients bring and fetch bytes themselves, by requests that are signed for them: no byte of them passes through a service.
+//! Clients upload and download directly, with signed requests. No media bytes pass through a service.
 
 use std::future::Future;
 use std::io;
@@ -12,34 +12,34 @@ use sequencer::MediaAbout;
 
 use crate::Fault;
 
-/// An upload that began before its request expired has ended by then.
+/// Maximum duration of an upload that began before its request expired.
 pub const UPLOAD_TAKES: Duration = Duration::from_secs(3600);
 
-/// The header by which a node's own store says how much of an upload need not be sent again.
+/// The header in which a node's local store reports how many bytes of an upload it already has.
 pub const UPLOAD_OFFSET: &str = "upload-offset";
 
-/// A request that whoever has it may make, without a token, until it expires.
+/// An HTTP request that its holder may make without a token until it expires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedRequest {
     /// GET or PUT.
     pub method: &'static str,
-    /// Where to.
+    /// The URL.
     pub url: String,
-    /// What has to go with it, exactly so.
+    /// Headers that must be sent exactly as given.
     pub headers: Vec<(String, String)>,
-    /// Until when.
+    /// Expiry time.
     pub expires: TimeMs,
 }
 
-/// What a store is still busy with.
+/// A pending store operation.
 pub type Busy<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
 
-/// Keeps the bytes of media.
+/// Storage for the bytes of media.
 ///
-/// What is uploaded is there as a whole or not at all, and only if it is what was announced: its size, its type, its hash. Who asks for
-/// a request to be signed has checked that it may be made. A request that nobody could make is not signed: the fault says why.
+/// An upload is stored atomically, and only if its size, type and hash match what was declared. Callers must check
+/// permissions before asking for a signed request. If a request could not be used, signing fails with the reason.
 pub trait MediaStore: Send + Sync + 'static {
-    /// The node that will have what is announced here; 0: all nodes reach it.
+    /// The node that will hold uploads requested here. 0 if the store is shared by all nodes.
     fn place(&self) -> NodeId;
 
     /// Whether this store is responsible for media that the log places at `place`. A single node that was restored from a cluster's
@@ -48,10 +48,10 @@ pub trait MediaStore: Send + Sync + 'static {
         place == self.place()
     }
 
-    /// The request by which the bytes come, to [`MediaStore::place`].
+    /// Signs a request that uploads the bytes to [`MediaStore::place`].
     fn upload(&self, media: MediaId, about: &MediaAbout, expires: TimeMs) -> Result<SignedRequest, Fault>;
 
-    /// The request by which they are fetched from where they are.
+    /// Signs a request that downloads the bytes from node `place`.
     fn download(
         &self,
         place: NodeId,
@@ -60,9 +60,9 @@ pub trait MediaStore: Send + Sync + 'static {
         expires: TimeMs,
     ) -> Result<SignedRequest, Fault>;
 
-    /// Whether they are at [`MediaStore::place`]. Not asked of media of which that was said.
+    /// Whether the bytes are at [`MediaStore::place`]. Not called for media already recorded as uploaded.
     fn has<'a>(&'a self, media: MediaId, about: &'a MediaAbout) -> Busy<'a, bool>;
 
-    /// Removes them from [`MediaStore::place`]; that there are none is no error.
+    /// Removes the bytes from [`MediaStore::place`]. Succeeds if there are none.
     fn remove(&self, media: MediaId) -> Busy<'_, ()>;
 }

@@ -1,7 +1,7 @@
-//! Reading pages of records within what is visible, in either direction.
+//! Reading pages of visible records, in either direction.
 //!
-//! What always holds: a page ends after the record with which it reaches one of its bounds, so one that is not empty
-//! always makes progress, and nothing outside the visible spans is ever read.
+//! Invariants: a page includes the record that reaches its limit, so a non-empty page always makes progress. Nothing
+//! outside the visible spans is ever read.
 
 use std::future::Future;
 
@@ -10,7 +10,7 @@ use sequencer::{Record, Result, Shard};
 
 use crate::visible::{Span, Visible};
 
-/// Where records are read from: a shard, or a list in tests.
+/// A source of records: a shard, or a list in tests.
 pub(crate) trait RecordSource: Sync {
     /// Records `from..=to`, ascending, at most `records_max` and about `bytes_max` bytes of bodies, at least one if any.
     fn records(
@@ -22,7 +22,7 @@ pub(crate) trait RecordSource: Sync {
         bytes_max: usize,
     ) -> impl Future<Output = Result<Vec<Record>>> + Send;
 
-    /// How many countable ones of these records are a reader's own, or removed.
+    /// Counts the countable records in `span` that are the reader's own or have been removed.
     fn own_or_removed(
         &self,
         conversation: ConversationId,
@@ -30,13 +30,13 @@ pub(crate) trait RecordSource: Sync {
         reader: UserId,
     ) -> impl Future<Output = Result<u64>> + Send;
 
-    /// By what messages disappear.
+    /// The time against which message expiry is judged.
     fn now(&self) -> TimeMs {
         TimeMs(0)
     }
 
-    /// Whether it is known without reading them that none of these records calls `reader`, and that those which count are there and of
-    /// others.
+    /// Whether it is known, without reading them, that none of these records mentions `reader`, and that all the
+    /// countable ones are other users' and not removed.
     fn are_plain(&self, _conversation: ConversationId, _span: Span, _reader: UserId) -> bool {
         false
     }
@@ -69,7 +69,7 @@ impl RecordSource for Shard {
     }
 }
 
-/// How much may still be read.
+/// The remaining read budget.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Budget {
     pub records: usize,
@@ -77,7 +77,7 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// What a record costs beside its body when it is sent: ids, times and framing, generously.
+    /// A generous estimate of a record's size on the wire beyond its body: ids, times and framing.
     const RECORD_BYTES: usize = 96;
 
     /// Whether nothing more may be read.
@@ -90,7 +90,7 @@ impl Budget {
         self.bytes = self.bytes.saturating_sub(record.body.len() + Self::RECORD_BYTES);
     }
 
-    /// Records of a read that fit, the one that spends the budget included.
+    /// Adds records to the page until the budget is spent, including the record that spends it.
     fn take(&mut self, records: impl Iterator<Item = Record>, page: &mut Vec<Record>) {
         for record in records {
             if self.is_spent() {
@@ -102,7 +102,7 @@ impl Budget {
     }
 }
 
-/// The oldest of what is visible, ascending.
+/// Reads the oldest visible records, in ascending order.
 pub(crate) async fn oldest_first(
     source: &impl RecordSource,
     conversation: ConversationId,
@@ -123,7 +123,8 @@ pub(crate) async fn oldest_first(
     Ok(page)
 }
 
-/// The first record of a range that is not before a time; the one after its last if there is none. Log times of a conversation never fall.
+/// Binary-searches a range for the first record at or after `since`. Returns the seq_id after the range if there is
+/// none. Relies on a conversation's log times never decreasing.
 pub(crate) async fn first_since(
     source: &impl RecordSource,
     conversation: ConversationId,
@@ -142,10 +143,10 @@ pub(crate) async fn first_since(
     Ok(low)
 }
 
-/// Records read at once when a page is filled from its newest end: a screen, so that most pages are one or two reads.
+/// Records per read when a page is filled from its newest end. About a screenful, so most pages take one or two reads.
 const CHUNK_RECORDS: u64 = 64;
 
-/// The newest of what is visible, descending.
+/// Reads the newest visible records, in descending order.
 pub(crate) async fn newest_first(
     source: &impl RecordSource,
     conversation: ConversationId,
@@ -196,7 +197,7 @@ pub(crate) mod tests {
         Record { head, body: Bytes::from(vec![b'x'; bytes]) }
     }
 
-    /// A conversation as a list; gives at most `read_max` records a read.
+    /// A conversation held in a list. Returns at most `read_max` records per read.
     pub(crate) struct Listed {
         pub records: Vec<Record>,
         pub read_max: usize,
@@ -221,7 +222,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// Segments of a shard of which nothing is sealed.
+    /// The segment set of a shard with nothing sealed.
     pub(crate) fn nothing_sealed(shard: ShardId) -> Arc<SegmentSet> {
         let cache = Arc::new(BlockCache::new(4 << 20));
         Arc::new(SegmentSet::open(&FaultyDisk::new().handle(), shard, &cache).unwrap())

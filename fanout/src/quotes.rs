@@ -1,7 +1,8 @@
-//! Answers to messages that are gone: which message it was stays, its words do not.
+//! Removes the quoted text from replies to messages that are gone. The reference to the message remains.
 //!
-//! What always holds: the log keeps an answer as it was sent, whose sender quotes what he has seen. What has been recalled or trimmed, or has
-//! disappeared, is taken out where an answer is read, for there the conversation's row is at hand; whatever else the answer says comes through as it was written.
+//! Invariants: the log keeps a reply as it was sent, with the text that its sender quoted. A quote of a recalled,
+//! trimmed or expired message is removed when the reply is read, because the conversation's row is available there. The
+//! rest of the reply is unchanged.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use logstore::id::{SeqId, TimeMs};
@@ -13,17 +14,18 @@ use sequencer::{Record, Shard};
 
 use crate::extras::{Quote, join, split};
 
-/// The number of [`Extras::reply_to`](crate::Extras::reply_to).
+/// The field number of [`Extras::reply_to`](crate::Extras::reply_to).
 const REPLY_TO: u32 = 4;
 
-/// The part of extras that quotes; reading it takes no memory for the others.
+/// The quote field of extras. Decoding only this allocates nothing for the other fields.
 #[derive(Clone, PartialEq, Eq, Message)]
 struct OnlyQuote {
     #[prost(message, optional, tag = "4")]
     reply_to: Option<Quote>,
 }
 
-/// Takes the words of messages that are gone by `now` out of those that answer them; it is asked for only where messages disappear.
+/// Removes the quoted text of messages that are gone from their replies. `now` is called only if the conversation has
+/// message lifetimes.
 pub(crate) fn unquote<'a>(
     answers: impl IntoIterator<Item = &'a mut Record>,
     upkeep: Option<&Upkeep>,
@@ -32,7 +34,7 @@ pub(crate) fn unquote<'a>(
     let Some(upkeep) = upkeep else { return };
     let now = if upkeep.lifetimes.is_empty() { TimeMs(0) } else { now() };
     for answer in answers {
-        // What is answered was there before, so it is over by then at the latest.
+        // The quoted message is older than its reply, so the reply's time gives an upper bound on its expiry.
         let time = answer.head.time;
         let is_gone = |seq| upkeep.has_removed(seq) || Lifetime::is_over(&upkeep.lifetimes, seq, time, now);
         if let Some(body) = without_words(answer.head.kind, &answer.body, &is_gone) {
@@ -41,7 +43,7 @@ pub(crate) fn unquote<'a>(
     }
 }
 
-/// The same of records of a shard, each of whatever conversation.
+/// Like `unquote`, for a shard's records from any conversations.
 pub(crate) async fn unquote_all(shard: &Shard, records: &mut [Record]) -> sequencer::Result<()> {
     let upkeep = |state: &Look<'_>, record: &Record| state.conversation(record.head.conversation)?.upkeep.clone();
     let all = shard.look(|state, _| records.iter().map(|record| upkeep(state, record)).collect::<Vec<_>>()).await?;
@@ -49,7 +51,7 @@ pub(crate) async fn unquote_all(shard: &Shard, records: &mut [Record]) -> sequen
     Ok(())
 }
 
-/// `None`: nothing has to be taken out.
+/// Returns the body without its quoted text, or `None` if nothing has to be removed.
 fn without_words(kind: RecordKind, body: &[u8], is_gone: &dyn Fn(SeqId) -> bool) -> Option<Bytes> {
     if kind == RecordKind::EDIT {
         let edit = EditBody::decode(body)?;
@@ -65,7 +67,7 @@ fn without_words(kind: RecordKind, body: &[u8], is_gone: &dyn Fn(SeqId) -> bool)
     Some(join(&extras, content))
 }
 
-/// The same extras with another quote. What this version does not know of them stays.
+/// Replaces the quote in encoded extras, preserving fields that this version does not know.
 fn with_quote(extras: &[u8], quote: &Quote) -> Option<BytesMut> {
     let (mut written, mut rest) = (BytesMut::with_capacity(extras.len()), extras);
     while !rest.is_empty() {

@@ -1,7 +1,7 @@
-//! A conversation as one member sees it, made from applied state at one index.
+//! A conversation as one member sees it, built from the applied state at one index.
 //!
-//! What always holds: everything in a row is clipped to what the member may see, so that a leaver learns nothing of what
-//! came after; how many members there are is for members to know.
+//! Invariants: everything in a row is clipped to what the member may see, so a former member learns nothing of later
+//! events. Only current members see the member count.
 
 use logstore::Lifetime;
 use logstore::id::{ConversationId, ConversationName, LogIndex, Ordinal, SeqId, ShardId, TimeMs, UserId};
@@ -11,19 +11,19 @@ use crate::service::ConversationSummary;
 use crate::unread::UnreadSpan;
 use crate::visible::Visible;
 
-/// A row whose unread count is still to be made, and what that takes.
+/// A row whose unread count has not been computed yet, with the inputs for computing it.
 pub(crate) struct Row {
     /// Everything but `unread`, `mentions` and `last`.
     pub summary: ConversationSummary,
-    /// What the member may see.
+    /// The records that the member may see.
     pub visible: Visible,
-    /// What is above the read cursor.
+    /// The records above the read cursor.
     pub unread: UnreadSpan,
-    /// How long messages last, from which records on.
+    /// The message lifetimes, each with the record from which it applies.
     pub lifetimes: Vec<Lifetime>,
 }
 
-/// The newest record a member may see, or might if he had not cleared it.
+/// The newest record that a member may see, ignoring any history they have cleared.
 struct SeenHead {
     seq: SeqId,
     ordinal: Ordinal,
@@ -70,21 +70,21 @@ pub(crate) fn look(
     Some(Row { summary, visible: visible.without(member.hidden()), unread, lifetimes })
 }
 
-/// The log time of the newest record a member may see: what lists are sorted by.
+/// The log time of the newest record that a member may see. Conversation lists are sorted by it.
 pub(crate) fn seen_time(conversation: &ConversationRow, row: &MemberRow) -> TimeMs {
     if row.is_active() { conversation.last_time } else { row.left_at.1 }
 }
 
-/// Whether a member's row has changed after a cursor, as far as the member may know.
+/// Whether a member's row has visibly changed since `cursor`.
 ///
-/// A member's newest record is the conversation's; whoever has left saw the leave record last, and that one changed
-/// their row.
+/// A current member's newest record is the conversation's. A former member's is the leave record, which also changed
+/// their own row.
 pub(crate) fn changed_after(conversation: &ConversationRow, member: &MemberRow, cursor: LogIndex) -> bool {
     let conversation_changed = conversation.last_index.max(conversation.floor().trimmed_at);
     member.changed_at > cursor || (member.is_active() && conversation_changed > cursor)
 }
 
-/// The other one of a 1:1 (oneself, for notes to self); nobody for groups.
+/// The other user of a 1:1, which is the user themselves for notes to self. 0 for groups.
 pub(crate) fn peer_of(id: ConversationId, user: UserId) -> UserId {
     match id.name() {
         Some(ConversationName::Direct(low, high)) if low == user => high,

@@ -1,12 +1,14 @@
-//! Long work that cannot give way by itself is done with the time that nobody else wants.
+//! An idle-priority thread for long-running work that cannot yield.
 //!
-//! A low priority is not enough: the system pays out a thread's share in slices of milliseconds, and with a tenth of the time a tenth of all
-//! messages wait for one. The idle class has three thousandths, which on full cores is never: so it is waited for only so long.
+//! A low priority is not enough. The scheduler grants a thread's share in slices of several milliseconds, so with a 10%
+//! share, 10% of all messages wait behind a slice. The idle class gets 0.3%, which on saturated cores is effectively
+//! nothing, so the caller waits for it only for a limited time.
 //!
-//! Even that class is given a core now and then while others want it, and keeps it until the system next looks, which may be in 4 ms. So who waits
-//! for it does so on the same core and wakes often: each time the system chooses anew.
+//! Even an idle-class thread is occasionally given a core that others want, and keeps it until the next scheduler tick,
+//! up to 4 ms later. The caller therefore waits on the same core and wakes up often, because each wakeup makes the
+//! scheduler choose again.
 //!
-//! What always holds: work is done after the patience and its own time at the latest, and at most twice.
+//! Invariant: work finishes within `patience` plus its own running time, and runs at most twice.
 
 use std::io;
 use std::sync::Arc;
@@ -17,10 +19,12 @@ use thread_priority::{
     NormalThreadSchedulePolicy, ThreadPriority, ThreadSchedulePolicy, set_thread_priority_and_policy, thread_native_id,
 };
 
-/// So long somebody may have to wait behind the work; each look costs it some microseconds.
+/// The polling interval, which bounds how long another thread can be stuck behind the work. Each poll costs the work a
+/// few microseconds.
 const LOOK_EVERY: Duration = Duration::from_micros(150);
 
-/// From now on this thread runs when no other wants to. Where the system refuses that it is logged, and the thread goes on as it was.
+/// Moves the current thread to the idle scheduling class. If the OS refuses, this logs a warning and the thread keeps
+/// its priority.
 pub fn run_when_idle() {
     #[cfg(target_os = "linux")]
     let class = NormalThreadSchedulePolicy::Idle;
@@ -32,17 +36,18 @@ pub fn run_when_idle() {
     }
 }
 
-/// A thread of the idle class, for one other thread. It ends with this.
+/// An idle-class thread that serves one other thread. It exits when this is dropped.
 pub(crate) struct Spare {
     work: SyncSender<Box<dyn FnOnce() + Send>>,
-    /// Work that it has not done yet holds a copy.
+    /// Unfinished work holds a clone of this.
     busy: Arc<()>,
     core: usize,
     patience: Duration,
 }
 
 impl Spare {
-    /// One that is waited for so long. `core` counts round those that the process may use.
+    /// Starts the thread. Callers wait up to `patience` for it. `core` is an index into the cores the process may use,
+    /// and wraps around.
     pub(crate) fn start(name: &str, core: usize, patience: Duration) -> io::Result<Spare> {
         let (work, queue) = sync_channel::<Box<dyn FnOnce() + Send>>(1);
         std::thread::Builder::new().name(name.into()).spawn(move || {
@@ -52,7 +57,8 @@ impl Spare {
         Ok(Spare { work, busy: Arc::default(), core, patience })
     }
 
-    /// What comes of the work. The caller does it himself if there was no time to spare for it, or is none yet for the one before.
+    /// Runs `work` and returns its result. The calling thread runs it itself if the idle thread does not finish in time
+    /// or is still busy with earlier work.
     pub(crate) fn run<T: Send + 'static>(&self, work: impl Fn() -> T + Clone + Send + 'static) -> T {
         self.try_run(work.clone()).unwrap_or_else(work)
     }
@@ -80,7 +86,8 @@ impl Spare {
     }
 }
 
-/// Keeps this thread on one core meanwhile. Where that cannot be had, others only wait longer.
+/// Runs `act` with the current thread pinned to one core. If pinning fails, the only effect is that other threads may
+/// wait longer.
 #[cfg(target_os = "linux")]
 fn on_core<T>(core: usize, act: impl FnOnce() -> T) -> T {
     use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};

@@ -1,8 +1,9 @@
-//! How many of others' messages a member has not read, and how many of these call him.
+//! Unread counts: how many messages from others a member has not read, and how many of those mention the member.
 //!
-//! Unread = others' countable records in (max(read, join, visible_from, trim floor), head] that are not removed: a difference of two
-//! ordinals, less the member's own records and others' removed ones in that range. The newest [`READ_RECORDS_MAX`] are read, and say
-//! who is called; of older ones the shard has tallies. Beyond [`EXACT_RECORDS_MAX`] own and removed messages may be counted, too.
+//! Unread = others' countable records in (max(read, join, visible_from, trim floor), head] that have not been removed.
+//! It is computed as the difference of two ordinals, minus the member's own records and others' removed records in that
+//! range. The newest [`READ_RECORDS_MAX`] records are read, which also yields the mentions. For older ones the shard
+//! keeps tallies. Beyond [`EXACT_RECORDS_MAX`], the count may include own and removed messages.
 
 use hashbrown::HashSet;
 use logstore::id::{ConversationId, Ordinal, SeqId, UserId};
@@ -15,39 +16,42 @@ use crate::expired::unexpired;
 use crate::pages::{Budget, RecordSource, oldest_first};
 use crate::visible::{Span, Visible};
 
-/// Read one by one, unless it is known that all are plain messages of others: this many are about 100 µs of decoding.
+/// The number of records read individually, unless all are known to be plain messages from others. Decoding this many
+/// takes about 100 µs.
 const READ_RECORDS_MAX: u64 = 1000;
-/// Whoever asks first has them read for their tallies: this many take some tens of milliseconds, and no client shows such a number.
+/// The number of records counted exactly. The first request has to read them to build their tallies, which takes tens
+/// of milliseconds for this many. No client displays a count that high.
 const EXACT_RECORDS_MAX: u64 = 100_000;
 
-/// What a member has not read.
+/// A member's unread counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Unread {
-    /// Others' messages.
+    /// Unread messages from others.
     pub messages: u64,
-    /// Those that call the member.
+    /// Those that mention the member.
     pub mentions: u64,
 }
 
-/// The records among which unread ones are, and how many of them are countable.
+/// The range of records that may be unread, and how many of them are countable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct UnreadSpan {
     /// The visible records above the read cursor, in the current (or last) interval.
     pub range: Visible,
-    /// Countable records in it, the member's own and those removed included.
+    /// The number of countable records in the range, including the member's own and removed ones.
     pub countable: u64,
-    /// The ordinals in it: above the first, up to the second.
+    /// The range's ordinals, from the first (exclusive) to the second (inclusive).
     ordinals: (Ordinal, Ordinal),
-    /// So many of others in it are known to be recalled.
+    /// The number of others' messages in the range that are known to be recalled.
     recalled: u64,
-    /// Records in it that the member has hidden, ascending.
+    /// The records in the range that the member has hidden, in ascending order.
     hidden: Vec<SeqId>,
-    /// How long messages last there, from which records on; none if all of them stay.
+    /// The message lifetimes in the range, each with the record from which it applies. Empty if no message expires.
     lifetimes: Vec<Lifetime>,
 }
 
 impl UnreadSpan {
-    /// What is above the read cursor of a member who sees `visible`, the last of it at ordinal `head_ordinal`.
+    /// Returns the part of `visible` above the member's read cursor. `head_ordinal` is the ordinal of the last visible
+    /// record.
     pub fn of(row: &MemberRow, visible: &Visible, head_ordinal: Ordinal) -> UnreadSpan {
         let Some(span) = visible.spans().last() else { return UnreadSpan::nothing() };
         let below = if row.read >= span.first { row.read_ordinal } else { row.join_ordinal };
@@ -63,7 +67,7 @@ impl UnreadSpan {
         }
     }
 
-    /// The same, less what was removed of the conversation.
+    /// Adjusts the span for what has been removed from the conversation.
     pub fn less(self, user: UserId, upkeep: Option<&Upkeep>) -> UnreadSpan {
         let Some(upkeep) = upkeep.filter(|_| !self.range.spans().is_empty()) else { return self };
         let (below, head) = (self.ordinals.0.max(upkeep.floor.ordinal), self.ordinals.1);
@@ -78,7 +82,7 @@ impl UnreadSpan {
         }
     }
 
-    /// Nothing to read.
+    /// Returns an empty span.
     pub fn nothing() -> UnreadSpan {
         UnreadSpan {
             range: Visible::default(),
@@ -90,15 +94,15 @@ impl UnreadSpan {
         }
     }
 
-    /// What is unread in the span, when `known` are the newest records of the conversation, ascending, and reach down
-    /// to its beginning; `None` if they do not, or lack what is hidden.
+    /// Counts the unread messages using `known`, the conversation's newest records in ascending order. Returns `None`
+    /// if they do not reach back to the start of the span, or if it contains hidden records, which `known` lacks.
     pub fn count_in(&self, user: UserId, known: &[Record]) -> Option<Unread> {
         let Some(first) = self.range.spans().first().map(|s| s.first) else { return Some(Unread::default()) };
         let covered = self.hidden.is_empty() && known.first().is_some_and(|r| r.head.seq <= first);
         covered.then(|| self.counted(user, known.iter().filter(|r| r.head.seq >= first)))
     }
 
-    /// What is unread in the span, read from `source` if there is no knowing without.
+    /// Counts the unread messages, reading from `source` only if necessary.
     pub async fn count(&self, user: UserId, conversation: ConversationId, source: &impl RecordSource) -> Unread {
         match self.since_expired(conversation, source).await {
             Some(left) => left.count_left(user, conversation, source).await,
@@ -106,7 +110,8 @@ impl UnreadSpan {
         }
     }
 
-    /// The same from the first record on that has not disappeared; `None` if all last for ever, or it cannot be read.
+    /// Returns the span starting at the first record that has not expired. Returns `None` if nothing expires or the
+    /// records cannot be read.
     async fn since_expired(&self, conversation: ConversationId, source: &impl RecordSource) -> Option<UnreadSpan> {
         if self.lifetimes.is_empty() || self.countable == 0 {
             return None;
@@ -119,7 +124,7 @@ impl UnreadSpan {
             range: self.range.within(first, SeqId(u64::MAX)),
             countable: self.ordinals.1.0.saturating_sub(below),
             ordinals: (Ordinal(below), self.ordinals.1),
-            // They may have been among what is left out now.
+            // The recalled messages may have been in the part that was cut off.
             recalled: 0,
             ..self.clone()
         })
@@ -158,7 +163,7 @@ impl UnreadSpan {
         Ok(unread)
     }
 
-    /// How many countable ones of these records are the user's own, removed, or hidden by him.
+    /// Returns how many countable records in `records` are the user's own, removed, or hidden by the user.
     async fn not_counted(
         &self,
         user: UserId,
@@ -177,7 +182,7 @@ impl UnreadSpan {
         Ok(count)
     }
 
-    /// Whether it is known that all countable ones of the newest records are unread, and that none calls the user.
+    /// Whether it is known that all countable records in `newest` are unread and that none mentions the user.
     fn is_all_counted(
         &self,
         user: UserId,
@@ -196,7 +201,7 @@ impl UnreadSpan {
             let first = *first.get_or_insert(head.seq);
             let is_not = is_own_or_removed(user, head);
             if let Some(edit) = EditBody::decode(body).filter(|_| head.kind == RecordKind::EDIT && !is_not) {
-                // Whom a message calls is what it says now. One that is read calls nobody.
+                // Mentions follow a message's current content. Editing a message that has been read mentions nobody.
                 let calls = edit.seq >= first && !self.hides(edit.seq) && calls(user, edit.kind, edit.content);
                 if calls {
                     calling.insert(edit.seq)
@@ -221,7 +226,7 @@ fn is_own_or_removed(user: UserId, head: &RecordHead) -> bool {
     head.sender == user || head.body == BodyPlace::Removed
 }
 
-/// Whether a message calls somebody.
+/// Whether a message mentions `user`.
 fn calls(user: UserId, kind: RecordKind, body: &[u8]) -> bool {
     kind.has_extras() && Extras::of(kind, body).calls(user)
 }

@@ -1,7 +1,9 @@
-//! Which records of a conversation a member may see.
+//! The set of a conversation's records that a member may see.
 //!
-//! What always holds: spans are disjoint, ascending and not empty, and a record is in one of them exactly when the
-//! member's row [`sees`](MemberRow::sees) it and it exists.
+//! Invariants:
+//!
+//! - Spans are disjoint, non-empty and in ascending order.
+//! - A record is in a span exactly when it exists and the member's row [`sees`](MemberRow::sees) it.
 
 use logstore::id::SeqId;
 use sequencer::state::MemberRow;
@@ -28,12 +30,13 @@ pub(crate) struct Visible {
 }
 
 impl Visible {
-    /// What a member sees of a conversation whose newest record is `head`, what he has hidden included.
+    /// Returns what a member can see of a conversation whose newest record is `head`, including records they have
+    /// hidden.
     pub fn of(row: &MemberRow, head: SeqId) -> Visible {
         Visible::above(row, row.visible_from.max(SeqId(1)), head)
     }
 
-    /// The newest record that a member knows to be there, be it that he has cleared it; 0 if there is none.
+    /// Returns the newest record a member knows to exist, even if they have cleared it, or 0 if there is none.
     pub fn reach(row: &MemberRow, head: SeqId) -> SeqId {
         Visible::above(row, SeqId(1), head).head()
     }
@@ -48,7 +51,7 @@ impl Visible {
         Visible { spans: non_empty(row.intervals.iter().map(|i| clip(i.join, i.end))) }
     }
 
-    /// Whether a record is among them.
+    /// Whether the set contains a record.
     pub fn holds(&self, seq: SeqId) -> bool {
         self.spans.iter().any(|span| (span.first..=span.last).contains(&seq))
     }
@@ -63,12 +66,12 @@ impl Visible {
         Visible { spans: non_empty(self.spans.iter().map(|s| (s.first.max(from), s.last.min(to)))) }
     }
 
-    /// The part that is left when what lies before `floor` is trimmed.
+    /// The part that remains after trimming everything before `floor`.
     pub fn from(&self, floor: SeqId) -> Visible {
         self.within(floor, SeqId(u64::MAX))
     }
 
-    /// The same without these records, which ascend.
+    /// The set without the `hidden` records, which must be in ascending order.
     pub fn without(&self, hidden: &[SeqId]) -> Visible {
         let mut spans = SmallVec::new();
         for span in &self.spans {
@@ -82,7 +85,7 @@ impl Visible {
         Visible { spans }
     }
 
-    /// The same without the records from `first` to the one before `end`.
+    /// The set without the records from `first` (inclusive) to `end` (exclusive).
     pub fn without_run(&self, first: SeqId, end: SeqId) -> Visible {
         if first >= end {
             return self.clone();
@@ -94,12 +97,12 @@ impl Visible {
         Visible { spans: non_empty(self.spans.iter().flat_map(left)) }
     }
 
-    /// The first and the last record of it.
+    /// The first and last visible records.
     pub fn ends(&self) -> Option<(SeqId, SeqId)> {
         Some((self.spans.first()?.first, self.spans.last()?.last))
     }
 
-    /// The newest `count` records of it.
+    /// The newest `count` visible records.
     pub fn newest(&self, count: u64) -> Visible {
         let mut wanted = count;
         let mut spans: SmallVec<[Span; 1]> = SmallVec::new();
@@ -142,7 +145,7 @@ pub(crate) mod tests {
     use proptest::prelude::*;
     use sequencer::state::{Interval, Role};
 
-    /// A member row with these intervals; `None` as an end: a member now.
+    /// Builds a member row with these intervals. An end of `None` means a current member.
     pub(crate) fn member(intervals: &[(u64, Option<u64>)], visible_from: u64) -> MemberRow {
         let interval = |&(join, end): &(u64, Option<u64>)| Interval { join: SeqId(join), end: end.map(SeqId) };
         MemberRow {

@@ -1,7 +1,7 @@
-//! Messages that wait to be asked about, and the requests that ask.
+//! The queue of messages waiting for the pre-send hook, and the batched requests that drain it.
 //!
-//! What always holds: what waits is bounded, and so are the requests under way and what each of them asks; of messages that cannot be asked
-//! about, or get no answer, the sender of that answer is dropped, so that nobody waits for it.
+//! Invariants: the queue, the number of requests in flight and the size of each request are bounded. If messages cannot
+//! be queued or get no response, their result channel is dropped, so that no caller keeps waiting.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use tokio::time::Instant;
 
 use super::{Judge, Question, Verdict};
 
-/// Requests under way. While there are fewer a message is asked about at once.
+/// Maximum number of requests in flight. Below this, a message is sent to the hook immediately.
 pub const REQUESTS_MAX: usize = 8;
-/// A request that has so many messages, or so many bytes of them, takes no more: as of a client's frame.
+/// A request takes no more messages once it reaches either limit. They match those of a client's frame.
 const TOGETHER_MESSAGES: usize = 256;
 const TOGETHER_BYTES: usize = 64 << 10;
-/// Messages that wait for a request. Only a judge who does not answer lets it come to that.
+/// Maximum number of queued messages. Reached only if the hook is not responding.
 pub(super) const WAITING_MAX: usize = 4096;
 
 type Answer = oneshot::Sender<Vec<Verdict>>;
@@ -28,7 +28,7 @@ struct Waiting {
     answer: Answer,
 }
 
-/// What one request asks, and who waits for how many of the verdicts.
+/// The messages of one hook request, and each waiting caller with its number of verdicts.
 #[derive(Default)]
 struct Together {
     questions: Vec<Question>,
@@ -38,13 +38,13 @@ struct Together {
 #[derive(Default)]
 struct Queue {
     waiting: VecDeque<Waiting>,
-    /// In all of `waiting`.
+    /// Total number of messages in `waiting`.
     messages: usize,
-    /// Under way.
+    /// Number of requests in flight.
     requests: usize,
 }
 
-/// Before one judge.
+/// The queue for one hook.
 pub(super) struct Line {
     judge: Arc<dyn Judge>,
     queue: Mutex<Queue>,
@@ -55,7 +55,7 @@ impl Line {
         Line { judge, queue: Mutex::default() }
     }
 
-    /// Has messages asked about; their verdicts come together.
+    /// Queues messages for the hook. Their verdicts are returned together.
     pub fn join(self: &Arc<Self>, questions: Vec<Question>) -> oneshot::Receiver<Vec<Verdict>> {
         let (answer, answered) = oneshot::channel();
         let mut queue = self.queue.lock();
@@ -71,23 +71,23 @@ impl Line {
         answered
     }
 
-    /// Asks, one request after the other, as long as somebody waits.
+    /// Sends one request after another until the queue is empty.
     async fn ask(self: Arc<Self>) {
         while let Some(Together { questions, answers }) = self.next() {
             let began = Instant::now();
             let verdicts = self.judge.judge(&questions).await;
             metrics::histogram!("skein_before_send_seconds").record(began.elapsed().as_secs_f64());
-            // With too few or too many nobody knows which is whose.
+            // With the wrong number of verdicts, they cannot be matched to messages.
             let Some(verdicts) = verdicts.filter(|verdicts| verdicts.len() == questions.len()) else { continue };
             let mut verdicts = verdicts.into_iter();
             for (messages, answer) in answers {
-                // Who has waited for long enough is gone.
+                // The caller may have timed out.
                 let _ = answer.send(verdicts.by_ref().take(messages).collect());
             }
         }
     }
 
-    /// What goes together now; `None`: nobody waits, and there is a request less.
+    /// Takes the next batch. If the queue is empty, releases this task's request slot and returns `None`.
     fn next(&self) -> Option<Together> {
         let (mut together, mut bytes) = (Together::default(), 0);
         let mut queue = self.queue.lock();

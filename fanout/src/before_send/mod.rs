@@ -1,13 +1,13 @@
-//! Asks a server of the operator's about messages before they are appended: whether they may be.
+//! The pre-send hook: asks a server run by the operator (the "judge") whether messages may be appended.
 //!
 //! ```text
-//!   sends, edits ──▶ line ──▶ one request, of many messages ──▶ judge ──▶ a verdict each
-//!     │                                                                       │
-//!     └── wait until the deadline, then go as the configuration says ◀────────┘
+//!   sends, edits ──▶ queue ──▶ one request, with many messages ──▶ hook ──▶ one verdict each
+//!     │                                                                        │
+//!     └── wait until the deadline, then apply the failure policy ◀─────────────┘
 //! ```
 //!
-//! What always holds: nobody waits for longer than the deadline, whatever the judge does; a few requests are under way at once, and what comes
-//! meanwhile goes together with the next.
+//! Invariants: no message waits beyond the deadline, whatever the hook does. Only a few requests are in flight at once,
+//! and messages that arrive in the meantime are batched into the next.
 
 mod line;
 mod shares;
@@ -31,79 +31,81 @@ use line::Line;
 pub use line::REQUESTS_MAX;
 use shares::{Share, Shares};
 
-/// When a message is sent again that nobody has judged.
+/// Retry delay for a message that got no verdict.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// The same when its sender had too many that waited: the usual deadline.
+/// Retry delay for a sender with too many messages awaiting the hook. Equals the default hook deadline.
 const SHARE_FREE_AFTER: Duration = Duration::from_millis(50);
 
-/// A message that somebody wants to have appended.
+/// A message submitted to the hook.
 #[derive(Clone, Debug)]
 pub struct Question {
-    /// Who sends it.
+    /// The sender.
     pub sender: UserId,
-    /// What he sends.
+    /// The message.
     pub message: Outgoing,
-    /// The message that gets this for its new content; 0: it is one of its own.
+    /// For an edit, the message being edited. 0 for a new message.
     pub edits: SeqId,
 }
 
-/// What is said of a message.
+/// The hook's decision on a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It may be appended.
+    /// The message may be appended.
     Allow,
-    /// It may not.
+    /// The message is rejected.
     Refuse {
-        /// What its sender is told.
+        /// The reason returned to the sender.
         reason: String,
     },
 }
 
-/// Whoever is asked.
+/// A pre-send hook implementation.
 pub trait Judge: Send + Sync {
-    /// Gives a verdict for each, in order; nothing if there is no answer, or none that makes sense. Ends within a bounded time. That may be longer
-    /// than anybody waits: so a connection gets made that takes its time. The same message may be asked about again.
+    /// Returns one verdict per message, in order, or `None` if the response is missing or invalid.
+    ///
+    /// Must finish in bounded time. That may exceed the callers' deadline, so that a slow connection can still be
+    /// established. The same message may be submitted more than once.
     fn judge<'a>(&'a self, questions: &'a [Question]) -> BoxFuture<'a, Option<Vec<Verdict>>>;
 }
 
-/// What becomes of a message of which nothing is said in time.
+/// The action for a message that gets no verdict in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OnFailure {
-    /// It is taken.
+    /// Accept the message.
     #[default]
     Allow,
-    /// Its sender has to send it again.
+    /// Refuse it temporarily, so the sender must resend it.
     Refuse,
 }
 
-/// In which conversations messages are asked about.
+/// The conversations whose messages are checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AskedIn {
-    /// In all.
+    /// All conversations.
     #[default]
     All,
-    /// Between two.
+    /// 1:1 conversations.
     Direct,
-    /// In groups.
+    /// Groups.
     Group,
 }
 
-/// How is asked, and about what.
+/// Options of the pre-send hook.
 #[derive(Clone, Debug)]
 pub struct BeforeSendOptions {
-    /// So long a message waits at most.
+    /// Maximum time a message waits for its verdict.
     pub deadline: Duration,
-    /// What becomes of it then.
+    /// The action after that deadline.
     pub on_failure: OnFailure,
-    /// Where.
+    /// The conversations to check.
     pub conversations: AskedIn,
-    /// About what; empty: every kind.
+    /// The message kinds to check. Empty means all.
     pub kinds: Vec<RecordKind>,
 }
 
-/// Asks before messages are appended.
+/// Runs the pre-send hook on messages before they are appended.
 pub struct BeforeSend {
     options: BeforeSendOptions,
     line: Arc<Line>,
@@ -111,12 +113,12 @@ pub struct BeforeSend {
 }
 
 impl BeforeSend {
-    /// Asks this judge. Nothing is asked before there is a message.
+    /// Sets up the hook. It is not contacted until the first message.
     pub fn new(judge: Arc<dyn Judge>, options: BeforeSendOptions) -> BeforeSend {
         BeforeSend { options, line: Arc::new(Line::new(judge)), shares: Arc::default() }
     }
 
-    /// Whether it is asked about such a message.
+    /// Whether this message must be checked.
     pub(crate) fn asks_about(&self, message: &Outgoing) -> bool {
         let BeforeSendOptions { conversations, kinds, .. } = &self.options;
         let is_here = match conversations {
@@ -124,12 +126,12 @@ impl BeforeSend {
             AskedIn::Direct => matches!(message.conversation.name(), Some(ConversationName::Direct(..))),
             AskedIn::Group => matches!(message.conversation.name(), Some(ConversationName::Group(_))),
         };
-        // What is sent on may be of any kind, and come from where nobody was asked.
+        // Forwarded messages may be of any kind, and may come from conversations that are not checked.
         let kind = message.kind.plain();
         is_here && (kinds.is_empty() || kinds.contains(&kind) || kind == RecordKind::MERGED)
     }
 
-    /// Begins to ask about the messages of one request. Called inside a runtime.
+    /// Submits the messages of one request. Must be called inside a runtime.
     pub(crate) fn ask(&self, questions: Vec<Question>) -> Asked {
         let (messages, until) = (questions.len(), Instant::now() + self.options.deadline);
         let share = questions.first().and_then(|first| self.shares.take(first.sender, messages));
@@ -138,17 +140,18 @@ impl BeforeSend {
     }
 }
 
-/// Messages that are being asked about.
+/// Messages awaiting their verdicts.
 pub(crate) struct Asked {
     messages: usize,
     until: Instant,
     on_failure: OnFailure,
-    /// `None`: their sender has too many that wait.
+    /// `None` if their sender already has too many waiting.
     waiting: Option<(Share, oneshot::Receiver<Vec<Verdict>>)>,
 }
 
 impl Asked {
-    /// Waits for a verdict each, in order, until the deadline; a fault if they are not taken without.
+    /// Waits until the deadline for one verdict per message, in order. Fails if there are none and the policy is to
+    /// refuse, or if the sender is over its quota.
     pub async fn verdicts(self) -> Result<Vec<Verdict>, Fault> {
         let Some((_share, answer)) = self.waiting else {
             return Err(Fault::later(

@@ -1,7 +1,7 @@
-//! How much of the line before the judge each sender has.
+//! Per-sender quotas in the pre-send hook's queue.
 //!
-//! What always holds: nobody fills the line alone, for then others would be refused, or his next message taken unjudged; a share is given back
-//! when its messages are waited for no more.
+//! Invariants: no single sender can fill the queue, which would get others' messages refused or let their own through
+//! unchecked. A share of the quota is released once its messages are no longer awaited.
 
 use std::sync::Arc;
 
@@ -10,14 +10,15 @@ use hashbrown::hash_map::Entry;
 use logstore::id::UserId;
 use parking_lot::Mutex;
 
-/// Who has so many messages waiting adds no more: two full frames, a quarter of what the requests under way take.
+/// A sender with this many messages waiting can add no more. It is two full frames, or a quarter of the capacity of the
+/// requests in flight.
 pub(super) const SENDER_MESSAGES_MAX: usize = 512;
 
-/// Messages that wait for verdicts, by sender.
+/// Number of messages awaiting verdicts, per sender.
 #[derive(Default)]
 pub(super) struct Shares(Mutex<HashMap<UserId, usize>>);
 
-/// Those of one request.
+/// One request's share of its sender's quota.
 pub(super) struct Share {
     shares: Arc<Shares>,
     sender: UserId,
@@ -25,7 +26,7 @@ pub(super) struct Share {
 }
 
 impl Shares {
-    /// `None`: he has enough.
+    /// Reserves a share. Returns `None` if the sender's quota is used up.
     pub fn take(self: &Arc<Self>, sender: UserId, messages: usize) -> Option<Share> {
         let mut all = self.0.lock();
         let waiting = all.entry(sender).or_default();

@@ -1,8 +1,12 @@
-//! What a follower has missed of a tail that did not wait for it, read from where it is by now.
+//! Catch-up for a log follower that has fallen behind the tail. Reads the missed records from segments and unsealed
+//! storage.
 //!
-//! What always holds: records of a conversation come in order, for segments are read oldest first and what is unsealed last; all of it is as of
-//! one look at the shard; it is read on while who follows does something else, and no further ahead than a stretch. What the tail tells nobody is
-//! not told here either: what was imported.
+//! Invariants:
+//!
+//! - A conversation's records arrive in order, because segments are read oldest first and unsealed records last.
+//! - The range to read is fixed by one view of the shard.
+//! - Reading continues while the follower is busy, but at most one batch ahead.
+//! - Imported records are skipped, as they are in the tail.
 
 use std::sync::Arc;
 
@@ -20,16 +24,16 @@ const RECORDS: usize = 1000;
 /// Bytes of bodies read at once.
 const BYTES: usize = 1 << 20;
 
-/// What was missed, on its way.
+/// A stream of missed records.
 pub(super) struct Missed(mpsc::Receiver<Result<Stretch, Fault>>);
 
 impl Missed {
-    /// Everything above an entry, up to what is applied now, as far as it is needed.
+    /// Starts reading the needed records above entry `after`, up to the current applied index.
     pub fn above(shard: &Arc<Shard>, after: LogIndex, needed: Needed) -> Missed {
         let (send, stretches) = mpsc::channel(1);
         let shard = Arc::clone(shard);
         tokio::spawn(async move {
-            // Nobody may be left to be told.
+            // The receiver may be gone.
             if let Err(fault) = read(&shard, after, needed, &send).await {
                 let _ = send.send(Err(fault)).await;
             }
@@ -37,7 +41,7 @@ impl Missed {
         Missed(stretches)
     }
 
-    /// The next stretch; `None`: that was all. Safe to cancel.
+    /// Returns the next batch, or `None` at the end. Cancel-safe.
     pub async fn next(&mut self) -> Option<Result<Stretch, Fault>> {
         self.0.recv().await
     }
@@ -45,7 +49,7 @@ impl Missed {
 
 type Stretches = mpsc::Sender<Result<Stretch, Fault>>;
 
-/// Segments first, each of which is done with when the next one begins; then what is in none.
+/// Reads the segments one after another, then the unsealed records.
 async fn read(shard: &Shard, after: LogIndex, needed: Needed, to: &Stretches) -> Result<(), Fault> {
     let (applied, sealed, unsealed) =
         shard.read(|state, records| (state.applied(), Arc::clone(records.sealed()), records.stretches_above(after)));
@@ -63,18 +67,19 @@ async fn read(shard: &Shard, after: LogIndex, needed: Needed, to: &Stretches) ->
     for (conversation, next, last) in unsealed {
         reading.give(Run { conversation, next, last }, applied).await?;
     }
-    // Who does not listen any more needs no end.
+    // A receiver that is gone needs no final position.
     let _ = to.send(Ok(Stretch { records: Vec::new(), upto: applied })).await;
     Ok(())
 }
 
-/// The end of the segment before the one that a row is of.
+/// The last index of the segment that precedes the row's segment.
 fn before(ends: &[LogIndex], row: &DirectoryRow) -> LogIndex {
     let place = ends.partition_point(|end| *end < row.last_index);
     place.checked_sub(1).map_or(LogIndex(0), |before| ends[before])
 }
 
-/// The first record that is left of a conversation, and the entry that ended its import; `None`: nobody sees it, or `member` never did.
+/// Returns a conversation's first remaining seq_id, and the entry that ended its import. `None` if the conversation is
+/// not visible, or `member` was never in it.
 fn begins(state: &Look<'_>, conversation: ConversationId, member: Option<UserId>) -> Option<(SeqId, LogIndex)> {
     if let Some(user) = member {
         state.member(conversation, user)?;
@@ -87,14 +92,14 @@ struct Reading<'a> {
     shard: &'a Shard,
     after: LogIndex,
     applied: LogIndex,
-    /// Everything up to here was given.
+    /// Everything up to here has been sent.
     upto: LogIndex,
     member: Option<UserId>,
     to: &'a Stretches,
 }
 
 impl Reading<'_> {
-    /// Gives what there is to tell of a run whose last record came with an entry up to `last_index`.
+    /// Sends the relevant records of a run whose last record is in an entry no later than `last_index`.
     async fn give(&self, mut run: Run, last_index: LogIndex) -> Result<(), Fault> {
         let begins = self.shard.look(|state, _| begins(state, run.conversation, self.member)).await?;
         let Some((first, imported)) = begins.filter(|(_, imported)| *imported < last_index) else { return Ok(()) };
@@ -102,7 +107,7 @@ impl Reading<'_> {
         run.next = run.next.max(first);
         while run.next <= run.last {
             let mut records = self.shard.history(run.conversation, run.next, run.last, RECORDS, BYTES).await?;
-            // Nothing is left of what was trimmed.
+            // The rest of the run has been trimmed.
             let Some(read) = records.last().map(|record| record.head.seq) else { return Ok(()) };
             run.next = read.next();
             records.retain(|record| record.head.index > after && record.head.index <= self.applied);

@@ -1,12 +1,13 @@
-//! Follows one shard's log for something outside, wherever that has got to: the log itself notes how far.
+//! Log followers: consumers of one shard's log that deliver to external systems. Each follower's position is stored in
+//! the log itself.
 //!
 //! ```text
-//!   noted ──▶ tail ──▶ stretches of records ──▶ whoever follows ──▶ done up to here ──▶ noted
-//!              └─ lost a part of it ──▶ directories of segments, what is unsealed ─┘
+//!   position ──▶ tail ──▶ batches of records ──▶ follower ──▶ done up to here ──▶ position
+//!                 └─ fell behind ──▶ segment directories, unsealed records ─┘
 //! ```
 //!
-//! What always holds: each record above what is noted is given at least once, those of a conversation in order; what is noted is done
-//! with, whoever led the shard then.
+//! Invariants: every record above the stored position is delivered at least once, in order within a conversation.
+//! Everything up to that position has been processed, whichever node led the shard at the time.
 
 mod missed;
 
@@ -19,20 +20,21 @@ use sequencer::{Command, Follow, Outcome, Record, Shard, TailBatch, TailReader, 
 use crate::Fault;
 use missed::Missed;
 
-/// Records to look at, and how far the log is read with them.
+/// A batch of records, and the log position reached with it.
 pub(crate) struct Stretch {
-    /// Those of a conversation ascend.
+    /// In ascending order within each conversation.
     pub records: Vec<Record>,
-    /// Everything up to here was given; some of the records may be above.
+    /// Everything up to this entry has been returned. Some of the records may be above it.
     pub upto: LogIndex,
 }
 
-/// One who follows.
+/// A log follower's reader.
 pub(crate) struct LogReader {
     shard: Arc<Shard>,
     name: String,
     noted: Follower,
-    /// The last entry that held records or ended an import, or was done with when this began: to note more than that says nothing new.
+    /// The last entry that held records or ended an import, or the starting position. Storing a position beyond it
+    /// would be pointless.
     newest: LogIndex,
     tail: TailReader,
     given: LogIndex,
@@ -40,18 +42,18 @@ pub(crate) struct LogReader {
     needed: Needed,
 }
 
-/// What has to be read of all that was missed.
+/// A filter on the missed records that must be read.
 #[derive(Clone, Copy, Debug)]
 struct Needed {
-    /// What is older may be left out.
+    /// Older records may be skipped.
     since: TimeMs,
-    /// So may conversations in which this user never was.
+    /// If set, conversations that this user was never in may be skipped.
     member: Option<UserId>,
 }
 
 impl LogReader {
-    /// Goes on where the log says that it is; `None`: nobody of that name follows. Who has been away for long may be spared what was
-    /// stored before `since`.
+    /// Resumes at the stored position. Returns `None` if there is no follower with that name. A follower that is far
+    /// behind may skip records stored before `since`.
     pub fn open(shard: &Arc<Shard>, name: &str, since: TimeMs) -> Option<LogReader> {
         let noted = shard.read(|state, _| state.follower(name))?;
         let (shard, name, given) = (Arc::clone(shard), name.to_owned(), noted.upto);
@@ -68,12 +70,12 @@ impl LogReader {
         })
     }
 
-    /// It follows for one user: it may be spared the conversations of others.
+    /// Lets catch-up skip conversations that `member` was never in.
     pub fn needs_only(&mut self, member: UserId) {
         self.needed.member = Some(member);
     }
 
-    /// The next records; `None` when the shard has stopped. Safe to cancel: nothing is lost.
+    /// Returns the next batch, or `None` once the shard has stopped. Cancel-safe.
     pub async fn next(&mut self) -> Result<Option<Stretch>, Fault> {
         loop {
             if let Some(missed) = &mut self.missed {
@@ -90,7 +92,8 @@ impl LogReader {
                 Some(TailStep::Reset { .. }) => self.missed = Some(Missed::above(&self.shard, self.given, self.needed)),
                 Some(TailStep::Batches(batches)) => {
                     self.given = batches.last().map_or(self.given, |last| last.applied.index);
-                    // What was imported is told to nobody. To have passed it is noted all the same: nobody is to read all of it again.
+                    // Imported records are not delivered. The position still advances past them, so that they are not
+                    // all read again.
                     let opened = batches.iter().rev().find(|batch| batch.applied.opened);
                     self.newest = self.newest.max(opened.map_or(LogIndex(0), |batch| batch.applied.index));
                     let records = batches.iter().flat_map(|batch| records_of(batch)).collect();
@@ -106,17 +109,17 @@ impl LogReader {
         Stretch { records, upto: self.given }
     }
 
-    /// The entry after which it goes on.
+    /// The stored position. Reading resumes after this entry.
     pub fn begins_after(&self) -> LogIndex {
         self.noted.upto
     }
 
-    /// The entry by which it began there, or was sent back.
+    /// The entry that created the follower or last rewound it.
     pub fn begun(&self) -> LogIndex {
         self.noted.begun
     }
 
-    /// Notes that everything up to an entry is done with, if that says anything new.
+    /// Stores `upto` as the follower's position, unless that would be pointless.
     pub async fn reached(&mut self, upto: LogIndex) -> Result<(), Fault> {
         if upto <= self.noted.upto || self.noted.upto >= self.newest {
             return Ok(());
@@ -127,20 +130,20 @@ impl LogReader {
         Ok(())
     }
 
-    /// Whether it was sent elsewhere, or is not to follow any more.
+    /// Whether the follower has been repositioned or removed.
     pub fn is_over(&self) -> bool {
         let noted = self.shard.read(|state, _| state.follower(&self.name));
         noted.is_none_or(|noted| noted.begun != self.noted.begun)
     }
 
-    /// How many entries it is behind; 0 when all that say something are done with.
+    /// The follower's lag in entries. 0 if every entry with records has been processed.
     pub fn behind(&self) -> u64 {
         let is_behind = self.noted.upto < self.newest;
         if is_behind { self.shard.applied().0.saturating_sub(self.noted.upto.0) } else { 0 }
     }
 }
 
-/// Has a follower begin after an entry, be it that it has been further.
+/// Sets a follower's position to `after`, even if that rewinds it.
 pub(crate) async fn begin(shard: &Shard, name: &str, after: LogIndex) -> Result<(), Fault> {
     let from = Follow::From { name: name.to_owned(), after: Some(after) };
     match shard.execute(Command::Follow(from)).await? {
@@ -149,7 +152,7 @@ pub(crate) async fn begin(shard: &Shard, name: &str, after: LogIndex) -> Result<
     }
 }
 
-/// Has a follower follow no more.
+/// Removes a follower.
 pub(crate) async fn end(shard: &Shard, name: &str) -> Result<(), Fault> {
     let gone = Follow::From { name: name.to_owned(), after: None };
     Ok(shard.execute(Command::Follow(gone)).await.map(drop)?)
@@ -160,7 +163,7 @@ fn records_of(batch: &TailBatch) -> impl Iterator<Item = Record> {
     records.map(|(place, record)| Record { head: record.head, body: batch.body(place) })
 }
 
-/// Where a stretch of one conversation is.
+/// A range of one conversation's records.
 #[derive(Clone, Copy, Debug)]
 struct Run {
     conversation: ConversationId,

@@ -1,7 +1,11 @@
-//! What a bot hears of one shard: what others say and do in conversations of which it is a member.
+//! The event filter for a bot's webhook on one shard. It passes other users' records in conversations that the bot
+//! belongs to.
 //!
-//! What always holds: a record is heard if the bot may see it, by the interval of its membership, and says nothing of a message that the bot
-//! does not see; which groups are looked at follows from where it is when this begins, and from the log from then on.
+//! Invariants:
+//!
+//! - A record passes only if it is within the bot's membership interval, and it reveals nothing of a message that the
+//!   bot cannot see.
+//! - The set of groups starts from the bot's memberships, and is then kept up to date from the log.
 
 use std::sync::Arc;
 
@@ -14,28 +18,28 @@ use sequencer::{Record, Shard};
 use crate::Fault;
 use crate::changes::veil_one;
 
-/// A bot, and the shard that knows whether it may do anything.
+/// A bot, and its home shard, which knows whether the bot is active.
 #[derive(Clone)]
 pub(super) struct Listener {
     pub bot: UserId,
     pub home: Arc<Shard>,
 }
 
-/// Its ears for one shard.
+/// A bot's event filter for one shard.
 pub(super) struct Ears {
     bot: UserId,
-    /// Where it is a member, or was.
+    /// The groups that it is or was a member of.
     groups: HashSet<ConversationId>,
 }
 
 impl Listener {
-    /// Whether it may hear anything now.
+    /// Whether the bot may currently receive events.
     pub async fn is_awake(&self) -> Result<bool, Fault> {
         let is_awake = |state: &Look<'_>| state.user(self.bot).is_some_and(|row| row.acts_as_bot());
         Ok(self.home.look(|state, _| is_awake(state)).await?)
     }
 
-    /// Its ears for a shard, as of now or earlier.
+    /// Builds the bot's filter for a shard. It is valid for records up to now.
     pub async fn listen(&self, shard: &Shard) -> Result<Ears, Fault> {
         let bot = self.bot;
         let all = |state: &Look<'_>| state.conversations_of(bot).into_iter().map(|(id, _)| id).collect::<HashSet<_>>();
@@ -44,14 +48,14 @@ impl Listener {
 }
 
 impl Ears {
-    /// Those records that it hears, in their order.
+    /// Returns the records that the bot may receive, in order.
     pub async fn heard(&mut self, shard: &Shard, mut records: Vec<Record>) -> Result<Vec<Record>, Fault> {
         records.retain(|record| self.may_hear(record));
         if records.is_empty() {
             return Ok(records);
         }
         let bot = self.bot;
-        // Whether it sees what the record changes, too; `None`: not even the record.
+        // Whether the bot also sees the message that the record changes. `None` if it cannot see the record itself.
         let sees = |state: &Look<'_>, record: &Record| {
             let row = state.member(record.head.conversation, bot).filter(|row| row.sees(record.head.seq))?;
             Some(changed_by(record.head.kind, &record.body).is_none_or(|message| row.sees(message)))
@@ -66,7 +70,7 @@ impl Ears {
         Ok(heard.collect())
     }
 
-    /// Whether it may be that it hears a record: what it says itself it does not.
+    /// A quick check of whether a record might be for the bot. Its own records never are.
     fn may_hear(&mut self, record: &Record) -> bool {
         let conversation = record.head.conversation;
         let is_there = match conversation.name() {

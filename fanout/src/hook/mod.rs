@@ -1,15 +1,15 @@
-//! Tells other servers what happens here: messages that are stored, groups that change, people who come and go.
+//! Webhooks: notify other servers of stored messages, group changes and presence changes.
 //!
 //! ```text
-//!   a shard's log ──▶ events ──▶ bodies ──▶ one receiver        each hook and shard by itself
+//!   a shard's log ──▶ events ──▶ bodies ──▶ one receiver        independently per hook and shard
 //!        ▲                                      │
-//!        └── noted: everything up to here is there ◀┘
+//!        └── position: delivered up to here ◀───┘
 //! ```
 //!
-//! A bot may have one too, which hears what is said where the bot is a member.
+//! A bot may also have a webhook, which receives the messages of its conversations.
 //!
-//! What always holds: a receiver is told everything at least once since its hook was made, what happens in a conversation in order; one that
-//! does not answer is waited for, and holds up nobody else.
+//! Invariants: a receiver gets every log event since its hook was created at least once, in order within a
+//! conversation. An unresponsive receiver is retried, and delays no other.
 
 mod ears;
 mod position;
@@ -41,24 +41,25 @@ use ears::Listener;
 use sender::Sending;
 use visits::Visits;
 
-/// Under which names the cluster knows its hooks, and shards how far they are.
+/// Prefix of hook names in the cluster metadata and in the shards' follower positions.
 pub(crate) const PREFIX: &str = "webhook/";
-/// The same of bots'. It is a part of their names, which no other hook has; and retention waits for none of them.
+/// The corresponding prefix for bots' hooks. It is part of their names, and no other hook's name can contain it.
+/// Retention does not wait for these hooks.
 const OF_BOTS: &str = "bot/";
-/// Each is a task a shard, and asks for all that is stored.
+/// Maximum number of admin hooks. Each runs one task per shard and reads everything that is stored.
 pub(crate) const HOOKS_MAX: usize = 16;
-/// Bots' together, whatever the configuration allows.
+/// Maximum total number of bot hooks, whatever the configuration allows.
 const BOT_HOOKS_MAX: usize = 32;
-// Pushes follow, too.
+// Push notifications take one more follower.
 const _: () = assert!(1 + HOOKS_MAX + BOT_HOOKS_MAX <= Followers::MAX);
-/// Address and secret together: what is said of a hook is one fact of the cluster.
+/// Maximum combined size of URL and secret, because a hook must fit in one cluster metadata value.
 pub(crate) const TEXT_BYTES_MAX: usize = 900;
-/// How often is looked which hooks there are.
+/// Polling interval for changes to the set of hooks.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// A way to one receiver.
+/// A client for one webhook receiver.
 pub trait Post: Send + Sync {
-    /// Hands a body over. It may come again.
+    /// Delivers a body. The same body may be delivered more than once.
     fn post(&self, body: Bytes) -> BoxFuture<'_, Pushed>;
 }
 
@@ -68,57 +69,59 @@ impl Post for Webhook {
     }
 }
 
-/// How what happens here is said outside.
+/// Supplies the transport and payload encoding for webhooks.
 pub trait Outside: Send + Sync {
-    /// The way to a receiver; otherwise what is wrong with its address or secret.
+    /// Creates a client for a receiver, or reports what is wrong with its URL or secret.
     fn receiver(&self, name: &str, url: &str, secret: &str) -> Result<Arc<dyn Post>, String>;
 
-    /// The same to an address that a user has named, who is not to reach by it what only this server reaches.
+    /// Like `receiver`, for a user-supplied URL, which must not give access to addresses that only this server can
+    /// reach.
     fn receiver_of_user(&self, name: &str, url: &str, secret: &str) -> Result<Arc<dyn Post>, String>;
 
-    /// The body that tells of records of a shard.
+    /// Encodes the payload for a shard's records.
     fn records(&self, told: &Told<'_>, records: &[Record]) -> Bytes;
 
-    /// The body that tells who is there by `now`, and who is not.
+    /// Encodes the payload for users' presence as of `now`.
     fn presences(&self, hook: &str, presences: &[Presence], now: TimeMs) -> Bytes;
 }
 
-/// Of what a body tells.
+/// The origin of a webhook payload.
 #[derive(Clone, Copy, Debug)]
 pub struct Told<'a> {
     /// The hook.
     pub hook: &'a str,
     /// The shard.
     pub shard: ShardId,
-    /// The entry by which the hook began there, or was sent back: what is told anew differs from what was told before.
+    /// The entry that created the hook on this shard or last rewound it. It distinguishes replayed events from the
+    /// originals.
     pub begun: LogIndex,
 }
 
-/// What a receiver wants to hear of.
+/// The events that a receiver subscribes to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Wanted {
-    /// Messages that are stored, and those that are taken back.
+    /// Stored and recalled messages.
     pub messages: bool,
-    /// Who joins and leaves groups, and what else changes of them.
+    /// Membership changes and other group changes.
     pub groups: bool,
-    /// Who comes and who goes.
+    /// Presence changes.
     pub presence: bool,
 }
 
-/// A receiver.
+/// A webhook's configuration.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Hook {
-    /// What administrators call it.
+    /// Its name.
     pub name: String,
-    /// Where it is.
+    /// The receiver's URL.
     pub url: String,
-    /// What bodies are signed with: one or more, with spaces between.
+    /// One or more signing secrets, separated by spaces.
     pub secret: String,
-    /// What it wants to hear of.
+    /// The events it subscribes to.
     pub wanted: Wanted,
 }
 
-/// Without the secret.
+/// Omits the secret.
 impl fmt::Debug for Hook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Hook { name, url, secret: _, wanted } = self;
@@ -126,12 +129,12 @@ impl fmt::Debug for Hook {
     }
 }
 
-/// All hooks of the cluster, and those that this node sees to.
+/// The cluster's webhooks, and this node's delivery tasks for them.
 pub struct Hooks {
     sequencer: Arc<Sequencer>,
     outside: Arc<dyn Outside>,
     running: Mutex<HashMap<String, Running>>,
-    /// Held from counting the hooks until the new one is among them: a limit is passed by one a node at most.
+    /// Held from counting the hooks until the new one is stored, so each node can exceed a limit by at most one.
     making: tokio::sync::Mutex<()>,
 }
 
@@ -148,7 +151,8 @@ impl Drop for Running {
 }
 
 impl Hooks {
-    /// Sees to all hooks that there are or will be, of the shards that this node leads, until it is dropped. Called inside a runtime.
+    /// Starts delivering all current and future hooks for the shards that this node leads, until dropped. Must be
+    /// called inside a runtime.
     pub fn start(sequencer: Arc<Sequencer>, outside: Arc<dyn Outside>) -> Arc<Hooks> {
         let is_read_only = sequencer.is_read_only();
         let hooks = Arc::new(Hooks { sequencer, outside, running: Mutex::default(), making: Default::default() });
@@ -158,12 +162,12 @@ impl Hooks {
         hooks
     }
 
-    /// Those of administrators, by name.
+    /// Lists the administrators' hooks, ordered by name.
     pub fn list(&self) -> Vec<Hook> {
         self.all().into_iter().filter(|hook| hook.bot().is_none()).collect()
     }
 
-    /// That of a bot.
+    /// Returns a bot's hook.
     pub fn of_bot(&self, bot: UserId) -> Option<Hook> {
         self.all().into_iter().find(|hook| hook.bot() == Some(bot))
     }
@@ -174,7 +178,7 @@ impl Hooks {
         hooks.filter_map(|(fact, text)| Hook::read(fact.strip_prefix(PREFIX).unwrap_or(fact), text)).collect()
     }
 
-    /// How far a hook is, by shard: its receiver has everything up to there.
+    /// A hook's position on each shard. Its receiver has everything up to there.
     pub fn reached(&self, name: &str) -> Vec<(ShardId, LogIndex)> {
         let name = follower(name);
         let reached = self.sequencer.shards().iter().filter_map(|shard| {
@@ -184,7 +188,8 @@ impl Hooks {
         reached.collect()
     }
 
-    /// Makes a hook, or changes it. A new one is told what happens from now on; one that there is keeps its secret if none is given.
+    /// Creates or updates a hook. A new hook receives events from now on. An existing one keeps its secret if none is
+    /// given.
     pub async fn set(&self, mut hook: Hook) -> Result<(), Fault> {
         let _alone = self.making.lock().await;
         hook.secret = self.secret_for(&hook);
@@ -192,8 +197,8 @@ impl Hooks {
         self.keep(hook).await
     }
 
-    /// Makes the hook of a bot, or changes it, if there are fewer than `most` of other bots. It hears what others say and do where the bot is a
-    /// member. Gives the secret, if one had to be made.
+    /// Creates or updates a bot's hook, provided that fewer than `most` other bots have one. It receives other users'
+    /// records in the bot's conversations. Returns the secret if one was generated.
     pub async fn set_of_bot(
         &self,
         bot: UserId,
@@ -216,7 +221,7 @@ impl Hooks {
         Ok(made)
     }
 
-    /// What is given, or as it was.
+    /// The given secret, or the existing one if none is given.
     fn secret_for(&self, hook: &Hook) -> String {
         let given = hook.secret.split_whitespace().collect::<Vec<_>>().join(" ");
         let known = || self.all().into_iter().find(|known| known.name == hook.name).map(|known| known.secret);
@@ -229,19 +234,20 @@ impl Hooks {
         for shard in self.sequencer.shards() {
             let follows = shard.read(|state, _| state.follower(&name)).is_some();
             match hook.wanted.is_in_log() {
-                // One that was taken away may have left its place here, if this shard could not be told: a new one does not go on there.
+                // A removed hook may have left its position here if this shard was unreachable. A new hook must not
+                // resume from it.
                 true if is_new || !follows => follow::begin(shard, &name, shard.applied()).await?,
                 false if follows => follow::end(shard, &name).await?,
                 _ => {}
             }
         }
         self.sequencer.tell(&name, Some(&hook.text())).await?;
-        // Who comes right after the answer is told; other nodes notice within a second.
+        // Start it now, so that events right after the response are reported. Other nodes notice within a second.
         self.look();
         Ok(())
     }
 
-    /// Takes a hook away.
+    /// Removes a hook.
     pub async fn remove(&self, name: &str) -> Result<(), Fault> {
         self.known(name)?;
         let name = follower(name);
@@ -252,7 +258,7 @@ impl Hooks {
         Ok(())
     }
 
-    /// Tells a receiver everything anew from a position on.
+    /// Redelivers all events from a position onwards.
     pub async fn replay(&self, name: &str, from: Position) -> Result<(), Fault> {
         if !self.known(name)?.wanted.is_in_log() {
             return Err(Fault::new(
@@ -271,19 +277,20 @@ impl Hooks {
         Ok(())
     }
 
-    /// Whether any of them wants to hear who comes and goes.
+    /// Whether any hook subscribes to presence.
     pub fn want_presence(&self) -> bool {
         self.running.lock().values().any(|running| running.hook.wanted.presence)
     }
 
-    /// Those who were told to be there, or to have gone of late. Who goes with his node tells nobody: he is to be looked for.
+    /// The users last reported as online, or recently as offline. They must be rechecked, because a user whose node
+    /// dies produces no event.
     pub fn visitors(&self) -> Vec<UserId> {
         let running = self.running.lock();
         let visitors: HashSet<UserId> = running.values().flat_map(|running| running.visits.visitors()).collect();
         visitors.into_iter().collect()
     }
 
-    /// Somebody has come or gone, as all nodes know it together.
+    /// Reports users' presence, merged across all nodes.
     pub fn visited(&self, presences: &[Presence]) {
         self.running.lock().values().for_each(|running| running.visits.note(presences));
     }
@@ -308,7 +315,7 @@ impl Hooks {
         }
     }
 
-    /// Whether there can be a way to it.
+    /// Checks that a client can be created for the hook's URL and secret.
     fn check_way(&self, hook: &Hook) -> Result<(), Fault> {
         if hook.url.len() + hook.secret.len() > TEXT_BYTES_MAX {
             return Err(Fault::new(Code::TooLong, format!("url and secret: at most {TEXT_BYTES_MAX} bytes")));
@@ -327,12 +334,12 @@ impl Hooks {
         }
     }
 
-    /// Takes away the hooks of bots that are gone. Whoever leads a bot's home sees to it.
+    /// Removes the hooks of deleted bots. The leader of each bot's home shard does this.
     async fn forget_gone_bots(&self) {
         for hook in self.all() {
             let Some(bot) = hook.bot() else { continue };
             let home = self.sequencer.shard_of(ConversationId::system(bot));
-            // Nothing that is still to be applied brings it back.
+            // A local read is enough, because no later entry can bring the bot back.
             let is_gone = |state: &Look<'_>| state.user(bot).is_some_and(|row| !row.is_there());
             if home.leads()
                 && matches!(home.look(|state, _| is_gone(state)).await, Ok(true))
@@ -343,7 +350,7 @@ impl Hooks {
         }
     }
 
-    /// Begins and ends what has changed.
+    /// Starts and stops delivery tasks to match the current set of hooks.
     fn look(&self) {
         let hooks = self.all();
         let mut running = self.running.lock();
@@ -355,7 +362,7 @@ impl Hooks {
             match self.run(&hook) {
                 Ok(started) => drop(running.insert(hook.name.clone(), started)),
                 Err(why) => {
-                    // It will not be otherwise until the hook is changed, or the node started anew.
+                    // This will not succeed until the hook is changed or the node restarts.
                     tracing::warn!(hook = hook.name, why, "a webhook cannot be reached from this node");
                     let visits = Arc::new(Visits::new(Wanted::default()));
                     running.insert(hook.name.clone(), Running { hook, visits, tasks: Vec::new() });
@@ -380,19 +387,19 @@ impl Hooks {
 }
 
 impl Wanted {
-    /// Whether any of it is in shards' logs.
+    /// Whether any of these events come from the shards' logs.
     fn is_in_log(self) -> bool {
         self.messages || self.groups
     }
 }
 
 impl Hook {
-    /// The bot that it is of.
+    /// The bot that owns this hook, if any.
     pub fn bot(&self) -> Option<UserId> {
         self.name.strip_prefix(OF_BOTS)?.parse().ok().map(UserId)
     }
 
-    /// As a fact of the cluster: what is wanted, the secret and the address, a line each.
+    /// Encodes the hook for the cluster metadata: events, secret and URL, one per line.
     fn text(&self) -> String {
         let Wanted { messages, groups, presence } = self.wanted;
         let words = [(messages, "messages"), (groups, "groups"), (presence, "presence")];
@@ -400,7 +407,7 @@ impl Hook {
         format!("{}\n{}\n{}", wanted.join(","), self.secret, self.url)
     }
 
-    /// The inverse; `None` for what a newer version may have written.
+    /// The inverse of `text`. Returns `None` for an unknown format, which a newer version may have written.
     fn read(name: &str, text: &str) -> Option<Hook> {
         let mut lines = text.splitn(3, '\n');
         let (wanted, secret, url) = (lines.next()?, lines.next()?, lines.next()?);
@@ -410,12 +417,12 @@ impl Hook {
     }
 }
 
-/// Whether it is a hook that a fact of this name says.
+/// Whether this cluster metadata key names a hook.
 fn is_hook(fact: &str) -> bool {
     fact.starts_with(PREFIX) || fact.starts_with(OF_BOTS)
 }
 
-/// As the cluster knows it, and its shards.
+/// The hook's name in the cluster metadata and as a log follower.
 fn follower(name: &str) -> String {
     if name.starts_with(OF_BOTS) { name.to_owned() } else { format!("{PREFIX}{name}") }
 }

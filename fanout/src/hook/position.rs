@@ -1,4 +1,4 @@
-//! Where in the log a receiver may begin anew.
+//! Log positions from which a webhook can be replayed.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,17 +6,17 @@ use std::str::FromStr;
 use logstore::id::{LogIndex, ShardId, TimeMs};
 use sequencer::Shard;
 
-/// A position that a receiver knows, or can name.
+/// The starting point of a replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Position {
-    /// From an event on, which says its position itself and may share it with others; what happened in other shards is not told anew.
+    /// The position given in an event, which several events may share. Other shards are not replayed.
     At(ShardId, LogIndex),
-    /// From a time on. The log is entered where it was sealed last before it, so older events come, too.
+    /// A time. The replay starts at the last seal before it, so it also includes older events.
     Since(TimeMs),
 }
 
 impl Position {
-    /// The last entry in a shard that is not told anew; `None`: all goes on as it is there.
+    /// The last entry of a shard that is not replayed. `None` if the shard is unaffected.
     pub(super) fn in_shard(self, shard: &Shard) -> Option<LogIndex> {
         match self {
             Position::At(of, index) => (of == shard.id()).then(|| LogIndex(index.0.saturating_sub(1))),
@@ -41,7 +41,7 @@ impl fmt::Display for Position {
 impl FromStr for Position {
     type Err = &'static str;
 
-    /// Reads what an event says.
+    /// Parses the position given in an event.
     fn from_str(text: &str) -> Result<Position, &'static str> {
         let parts = text.split_once('-').and_then(|(shard, index)| Some((shard.parse().ok()?, index.parse().ok()?)));
         let (shard, index) = parts.ok_or("position: as an event says it, SHARD-ENTRY")?;

@@ -1,7 +1,10 @@
-//! Tells one receiver what one shard's log says, as long as this node leads it.
+//! Delivers one shard's log to one webhook receiver, while this node leads the shard.
 //!
-//! What always holds: a body is told until it is taken, and only then the next one; what is noted was taken; what was recalled or erased
-//! meanwhile leaves without its content, and is not quoted.
+//! Invariants:
+//!
+//! - A body is retried until it is accepted, and only then is the next one sent.
+//! - The stored position covers only accepted events.
+//! - A message that was recalled or erased in the meantime is sent without its content, and is not quoted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,22 +23,22 @@ use crate::follow::{LogReader, Stretch};
 use crate::push::Pushed;
 use crate::quotes::unquote_all;
 
-/// How often is looked who leads, and noted how far the receiver is.
+/// Interval for checking leadership and storing the receiver's position.
 const LOOK: Duration = Duration::from_secs(1);
-/// Records in one body, and bytes of what they say: as JSON far below 256 KiB, whatever characters they have.
+/// Maximum number of records and content bytes per body. As JSON this stays far below 256 KiB, whatever the characters.
 const RECORDS: usize = 50;
 const BYTES: usize = 32 << 10;
-/// First wait after a body was not taken; doubled up to the last.
+/// The retry delay starts at the first value and doubles up to the last.
 const WAIT_FIRST: Duration = Duration::from_millis(500);
 const WAIT_LAST: Duration = Duration::from_secs(5 * 60);
-/// So often is told who has come and gone; then it is no news.
+/// Delivery attempts for presence events. After that they are stale.
 const VISIT_TRIES: u32 = 8;
 
-/// One hook at work.
+/// A running hook.
 pub(super) struct Sending {
     name: String,
     wanted: Wanted,
-    /// Whose it is, if it is a bot's.
+    /// The bot that owns the hook, if any.
     listener: Option<Listener>,
     receiver: Arc<dyn Post>,
     outside: Arc<dyn Outside>,
@@ -53,7 +56,7 @@ impl Sending {
         Arc::new(Sending { name: hook.name.clone(), wanted: hook.wanted, listener, receiver, outside, clock })
     }
 
-    /// Tells what a shard's log says whenever this node leads it, until the shard stops.
+    /// Delivers a shard's log whenever this node leads it, until the shard stops.
     pub async fn follow(self: Arc<Self>, shard: Arc<Shard>) {
         while !shard.is_stopped() {
             if shard.leads()
@@ -62,18 +65,19 @@ impl Sending {
                 let (hook, shard) = (&self.name, shard.id().0);
                 tracing::warn!(hook, shard, %fault, "a webhook goes on where it was noted");
             }
-            // Who leads now says how far it is.
+            // The current leader reports the lag.
             self.measure(&shard, 0);
             tokio::time::sleep(LOOK).await;
         }
     }
 
-    /// Until somebody else leads, or the hook is sent elsewhere.
+    /// Delivers until another node leads or the hook is repositioned.
     async fn lead(&self, shard: &Arc<Shard>) -> Result<(), Fault> {
         if !self.is_awake().await? {
             return Ok(());
         }
-        // It is made there before the hook is known, and taken away after it: without it there is nothing to tell.
+        // The follower is created before the hook is published and removed after it, so without one there is nothing to
+        // deliver.
         let Some(mut reader) = LogReader::open(shard, &follower(&self.name), TimeMs(0)) else { return Ok(()) };
         let mut ears = match &self.listener {
             Some(listener) => {
@@ -83,7 +87,7 @@ impl Sending {
             None => None,
         };
         let mut upto = reader.begins_after();
-        // Not after each body: that would be an entry of the log for each.
+        // Store the position periodically. Doing so after every body would cost a log entry each.
         let mut look = tokio::time::interval(LOOK);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while shard.leads() && !reader.is_over() {
@@ -111,7 +115,7 @@ impl Sending {
         Ok(())
     }
 
-    /// Whether whoever it is of may hear anything now.
+    /// Whether the hook may currently receive events. Only a bot's hook can be inactive.
     async fn is_awake(&self) -> Result<bool, Fault> {
         match &self.listener {
             Some(listener) => listener.is_awake().await,
@@ -124,7 +128,7 @@ impl Sending {
         metrics::gauge!("skein_webhook_behind_entries", &labels).set(behind as f64);
     }
 
-    /// What is in a system log is between a user and this server.
+    /// Whether the hook subscribes to a record. System logs are private to the user and this server.
     fn wants(&self, record: &Record) -> bool {
         let is_of_group = matches!(record.head.kind, RecordKind::MEMBERSHIP | RecordKind::GROUP_EDITED);
         match record.head.conversation.name() {
@@ -139,7 +143,8 @@ impl Sending {
         }
     }
 
-    /// Whether the receiver has all of it. What is removed while it waits is not told any more.
+    /// Delivers records, and returns whether the receiver accepted all of them. Content that is removed between retries
+    /// is no longer sent.
     async fn tell(&self, shard: &Shard, reader: &LogReader, mut records: &[Record]) -> Result<bool, Fault> {
         let told = Told { hook: &self.name, shard: shard.id(), begun: reader.begun() };
         while !records.is_empty() {
@@ -165,13 +170,13 @@ impl Sending {
         Ok(true)
     }
 
-    /// Hands a body over that ends at `position`; if it is not taken, says how long to wait.
+    /// Posts a body that ends at `position`. If it is not accepted, returns the retry delay.
     async fn post(&self, body: Bytes, position: &str, wait: &mut Duration) -> Result<(), Duration> {
         let pushed = self.receiver.post(body).await;
         let (outcome, after) = match &pushed {
             Pushed::Accepted => ("accepted", None),
             Pushed::Later { after } => ("later", Some(*after)),
-            // It is there to be told: whoever has taken it away for good removes the hook.
+            // Keep retrying. If the receiver is gone for good, its owner must remove the hook.
             Pushed::Unregistered | Pushed::Refused { .. } => ("refused", Some(Duration::ZERO)),
         };
         metrics::counter!("skein_webhook_total", "hook" => self.name.clone(), "outcome" => outcome).increment(1);
@@ -184,7 +189,7 @@ impl Sending {
         Err(rest)
     }
 
-    /// Tells who has come and gone. It is in no log: what nobody takes for a while is left out.
+    /// Delivers presence changes. They are in no log, so they are dropped if the receiver keeps failing.
     pub async fn tell_visits(self: Arc<Self>, visits: Arc<Visits>) {
         loop {
             let presences = visits.take().await;
@@ -198,7 +203,7 @@ impl Sending {
     }
 }
 
-/// Waits. A replay, or another leader, is no longer waited for than until the next look.
+/// Waits for `rest`. Returns `false` at the next check if a replay starts or the leader changes.
 async fn goes_on_after(mut rest: Duration, shard: &Shard, reader: &LogReader) -> bool {
     while shard.leads() && !reader.is_over() {
         if rest.is_zero() {
@@ -211,7 +216,7 @@ async fn goes_on_after(mut rest: Duration, shard: &Shard, reader: &LogReader) ->
     false
 }
 
-/// How many records one body has; at least one.
+/// The number of records that fit in one body, at least one.
 fn fitting(records: &[Record]) -> usize {
     let mut bytes = 0;
     let fits = records.iter().take(RECORDS).take_while(|record| {

@@ -1,7 +1,10 @@
-//! Who has come and gone since a receiver was told last.
+//! Presence changes that have not yet been sent to a webhook receiver.
 //!
-//! What always holds: of everybody only the newest is kept, and only what differs from what was told last; who has gone is forgotten when he
-//! is still gone at the next look; how many there are is bounded.
+//! Invariants:
+//!
+//! - Only each user's latest presence is kept, and only if it differs from what was last sent.
+//! - A user who is still offline at the next check is forgotten.
+//! - The number of tracked users is bounded.
 
 use hashbrown::HashMap;
 use logstore::id::UserId;
@@ -13,10 +16,10 @@ use crate::tail::{Presence, Standing};
 
 /// Presences in one body.
 const TOGETHER: usize = 500;
-/// Users of whom something is remembered: 24 bytes each. Beyond it, it is told again what they are.
+/// Maximum number of tracked users, at 24 bytes each. Beyond this they are forgotten, and their presence is sent again.
 const KNOWN_MAX: usize = 1 << 20;
 
-/// What a receiver is to be told of people.
+/// The pending presence changes for one receiver.
 pub(super) struct Visits {
     is_wanted: bool,
     known: Mutex<Known>,
@@ -25,7 +28,7 @@ pub(super) struct Visits {
 
 #[derive(Default)]
 struct Known {
-    /// Whether somebody is there, as the receiver was told last, or will be.
+    /// Whether each user is online, as last sent or queued for the receiver.
     is_there: HashMap<UserId, bool>,
     waiting: HashMap<UserId, Presence>,
 }
@@ -35,7 +38,7 @@ impl Visits {
         Visits { is_wanted: wanted.presence, known: Mutex::default(), grown: Notify::new() }
     }
 
-    /// Notes how present these are now.
+    /// Records these users' current presence.
     pub fn note(&self, presences: &[Presence]) {
         if !self.is_wanted {
             return;
@@ -56,12 +59,12 @@ impl Visits {
         self.grown.notify_one();
     }
 
-    /// Of whom something is remembered.
+    /// The tracked users.
     pub fn visitors(&self) -> Vec<UserId> {
         self.known.lock().is_there.keys().copied().collect()
     }
 
-    /// The next ones to tell; waits until there are any.
+    /// Takes the next batch of changes, waiting until there are any.
     pub async fn take(&self) -> Vec<Presence> {
         loop {
             let some: Vec<Presence> = {

@@ -1,4 +1,4 @@
-//! One issuer: its keys as they were last had, and what its tokens say.
+//! One external token issuer: its cached keys, and verification of its tokens.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,25 +17,25 @@ use super::{Identity, IssuerOptions, refused};
 use crate::push::{Bounds, Caller, Http, read_url};
 use crate::{Code, Fault, Limits};
 
-/// Of a set of keys. Those with whole chains of certificates have some 20 KiB.
+/// Maximum size of a key set. Sets with full certificate chains have about 20 KiB.
 const KEYS_BYTES_MAX: usize = 256 << 10;
-/// Keys are asked for no sooner after they were asked for last, whoever comes with whatever token.
+/// Minimum interval between key fetches, whatever tokens are presented.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
-/// How far its clock and ours may differ.
+/// Allowed clock skew between the issuer and this server.
 const LEEWAY_SECONDS: f64 = 30.0;
 
-/// Whose tokens are good.
+/// A trusted issuer.
 pub(super) struct Issuer {
     name: String,
     options: IssuerOptions,
     source: Source,
     keys: RwLock<Arc<[Key]>>,
-    /// When asking for keys came to an end last, whatever came of it; held while they are asked for.
+    /// When the last key fetch ended, successfully or not. Locked during a fetch.
     asked: Mutex<Option<TimeMs>>,
     clock: Arc<dyn Clock>,
 }
 
-/// Where its keys are.
+/// The source of an issuer's keys.
 enum Source {
     File(PathBuf),
     Server(Url, Box<Caller>),
@@ -44,7 +44,7 @@ enum Source {
 type Claims = Map<String, Value>;
 
 impl Issuer {
-    /// What is wrong is told with its key.
+    /// Sets up an issuer. An error names the invalid configuration key.
     pub fn open(
         name: &str,
         options: &IssuerOptions,
@@ -60,19 +60,19 @@ impl Issuer {
         Ok(Issuer { name: name.into(), options: options.clone(), source, keys, asked, clock })
     }
 
-    /// Whether tokens mean this one.
+    /// Whether a token's `iss` claim names this issuer.
     pub fn is_called(&self, issuer: &str) -> bool {
         self.options.issuer == issuer
     }
 
-    /// Who a token is of.
+    /// Verifies a token and returns its identity.
     pub async fn identify(self: &Arc<Self>, token: &str, now: TimeMs) -> Result<Identity, Fault> {
-        // What is critical to others is not known here (RFC 7515, 4.1.11).
+        // No critical header extensions are supported (RFC 7515, 4.1.11).
         let header = decode_header(token).ok().filter(|header| header.crit.is_none()).ok_or_else(refused)?;
         let mut keys = self.keys();
         if key_of(&header, &keys).is_none() {
             let asking = Arc::clone(self);
-            // Who asks for it may go: the next one finds it all the same.
+            // Spawned, so that the fetch completes for the next caller even if this one is cancelled.
             let _ = tokio::spawn(async move { asking.renew().await }).await;
             keys = self.keys();
         }
@@ -84,7 +84,7 @@ impl Issuer {
         self.read(&claims, now).ok_or_else(refused)
     }
 
-    /// Asks for its keys, unless that was done a moment ago. Those known before stay good if there is no answer.
+    /// Fetches the keys, unless that was done very recently. If the fetch fails, the previous keys remain valid.
     pub async fn renew(&self) {
         let mut asked = self.asked.lock().await;
         let now = self.clock.now();
@@ -97,7 +97,7 @@ impl Issuer {
                 tracing::warn!(issuer = %self.name, why, "its keys cannot be had; those known before stay good")
             }
         }
-        // Whoever has waited meanwhile does not ask once more, one after the other, however slow the answer was.
+        // Record the end time, so that callers who waited for a slow fetch do not each repeat it.
         *asked = Some(self.clock.now());
     }
 
@@ -105,7 +105,7 @@ impl Issuer {
         Arc::clone(&self.keys.read())
     }
 
-    /// Signature, issuer and audience are the library's; times are ours, because the clock is passed in.
+    /// The library checks signature, issuer and audience. Times are checked here, because the clock is passed in.
     fn validation(&self, algorithm: Algorithm) -> Validation {
         let mut validation = Validation::new(algorithm);
         validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
@@ -128,7 +128,7 @@ impl Issuer {
     }
 }
 
-/// The key that has signed a token if it is good: the one it names, for the algorithm that it says. It need name none where there is but one
+/// Selects the verification key by the header's key id and algorithm. The id may be omitted if only one key fits
 /// (OpenID Connect Core 1.0, 10.1).
 fn key_of<'a>(header: &Header, keys: &'a [Key]) -> Option<&'a Key> {
     let is_named = |key: &&Key| header.kid.as_ref().is_none_or(|id| *id == key.id);
@@ -137,7 +137,8 @@ fn key_of<'a>(header: &Header, keys: &'a [Key]) -> Option<&'a Key> {
     (header.kid.is_some() || fitting.next().is_none()).then_some(first)
 }
 
-/// `None`: a time is none. They are numbers of seconds, with or without a fraction.
+/// Whether a token is within its validity period. Times are seconds, possibly fractional. `None` if one is malformed or
+/// `exp` is missing.
 fn is_in_time(claims: &Claims, now: TimeMs) -> Option<bool> {
     let now = now.0 as f64 / 1000.0;
     let ends = claims.get("exp")?.as_f64()?;
@@ -149,7 +150,7 @@ fn is_in_time(claims: &Claims, now: TimeMs) -> Option<bool> {
 }
 
 impl Source {
-    /// With the keys that can be had without asking anybody.
+    /// Opens the source, and returns the keys that are available without a network request.
     fn open(
         name: &str,
         options: &IssuerOptions,

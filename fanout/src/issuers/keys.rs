@@ -1,17 +1,17 @@
-//! The keys of an issuer, as it publishes them: a JSON Web Key Set (RFC 7517).
+//! Parsing of an issuer's published keys, a JSON Web Key Set (RFC 7517).
 //!
-//! What always holds: a key is for one algorithm, and for one that needs no secret to check; what else is in a set is passed over.
+//! Invariant: each key is bound to one asymmetric algorithm. Anything else in a set is ignored.
 
 use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind};
 use serde::Deserialize;
 use serde_json::Value;
 
-/// Keys that are taken of one set; an issuer has two or three.
+/// Maximum number of keys taken from one set. An issuer usually has two or three.
 const KEYS_MAX: usize = 32;
-/// RSA below 2048 bits is no proof any more.
+/// RSA keys below 2048 bits are no longer secure.
 const RSA_BYTES_MIN: usize = 256;
 
-/// What checks a token's signature.
+/// A signature verification key.
 pub(super) struct Key {
     pub id: String,
     pub algorithm: Algorithm,
@@ -39,7 +39,7 @@ struct Published {
     y: String,
 }
 
-/// The keys of a set that can check tokens; why there are none.
+/// Returns a set's usable keys, or the reason there are none.
 pub(super) fn read(text: &[u8]) -> Result<Vec<Key>, String> {
     let set: KeySet = serde_json::from_slice(text).map_err(|error| format!("no JSON Web Key Set: {error}"))?;
     let published = set.keys.into_iter().filter_map(|key| serde_json::from_value::<Published>(key).ok());
@@ -61,7 +61,7 @@ impl Published {
     }
 }
 
-/// Whether it has as many bytes as a key of its kind: the library takes that for granted.
+/// Whether the key has a valid length for its type. The library assumes that without checking.
 fn is_whole(key: &DecodingKey, algorithm: Algorithm) -> bool {
     match key.kind() {
         DecodingKeyKind::RsaModulusExponent { n, .. } => n.len() >= RSA_BYTES_MIN,

@@ -1,8 +1,12 @@
-//! Who somebody is by the word of others: tokens (JWT) of the issuers that the configuration names.
+//! External identity providers: sign-in with JWTs from the configured issuers.
 //!
-//! What always holds: a token is good only with a signature of its issuer's own keys, by the algorithm that the key is for, for one of the
-//! audiences named here, and in its time. Nothing in a token says where keys come from. Keys are asked for in the background and for a key that
-//! is not known, seldom and by one at a time, whatever tokens come.
+//! Invariants:
+//!
+//! - A token is valid only if it is signed by one of its issuer's keys with that key's algorithm, names a configured
+//!   audience, and is within its validity period.
+//! - A token never determines where keys come from.
+//! - Keys are fetched in the background and when a token names an unknown key. Fetches are rate-limited and never
+//!   concurrent, whatever tokens arrive.
 
 mod issuer;
 mod keys;
@@ -24,38 +28,38 @@ use crate::{Code, Fault, Limits};
 use issuer::Issuer;
 pub use options::IssuerOptions;
 
-/// Longest token looked at.
+/// Maximum accepted token length.
 const TOKEN_BYTES_MAX: usize = 8 << 10;
-/// How often all keys are asked for anew: a key that its issuer has withdrawn is good for so long.
+/// Key refresh interval. A key that its issuer has withdrawn stays valid for up to this long.
 const RENEWED_EVERY: Duration = Duration::from_secs(15 * 60);
 
-/// Who somebody is, as an issuer says.
+/// A user's identity, as asserted by an issuer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The issuer, as its tokens name it.
     pub issuer: String,
-    /// Which of its users: never another one's.
+    /// The user's id at the issuer. It is never assigned to another user.
     pub subject: String,
-    /// What he is called there; empty: the token does not say.
+    /// The user's name at the issuer. Empty if the token has none.
     pub name: String,
-    /// Whether he gets an account if he has none.
+    /// Whether to create an account if the user has none.
     pub may_be_new: bool,
 }
 
-/// All issuers whose word is good here.
+/// All trusted issuers.
 pub struct Issuers {
     all: Vec<Arc<Issuer>>,
     clock: Arc<dyn Clock>,
 }
 
-/// What a token says before anybody has looked at its signature.
+/// The claims read from a token before its signature is verified.
 #[derive(Deserialize)]
 struct Unverified {
     iss: String,
 }
 
 impl Issuers {
-    /// Reads what is in files; asks nobody.
+    /// Sets up the issuers. Reads their files but makes no requests.
     pub fn open(
         configured: &BTreeMap<String, IssuerOptions>,
         limits: &Limits,
@@ -76,7 +80,8 @@ impl Issuers {
         Ok(Issuers { all, clock })
     }
 
-    /// Who a token is of. Every refusal reads the same, but for keys that cannot be had now.
+    /// Verifies a token and returns its identity. Every rejection looks the same, except when the keys are temporarily
+    /// unavailable.
     pub async fn identify(&self, token: &str) -> Result<Identity, Fault> {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(refused());
@@ -86,7 +91,7 @@ impl Issuers {
         issuer.identify(token, self.clock.now()).await
     }
 
-    /// Asks for all keys, one issuer after the other.
+    /// Refreshes each issuer's keys in turn.
     async fn renew(&self) {
         for issuer in &self.all {
             issuer.renew().await;
@@ -94,7 +99,7 @@ impl Issuers {
     }
 }
 
-/// Has keys at hand for as long as somebody asks for them.
+/// Refreshes the keys periodically, for as long as the issuers are in use.
 pub async fn keep_keys(issuers: Weak<Issuers>) {
     while let Some(issuers) = issuers.upgrade().filter(|issuers| !issuers.all.is_empty()) {
         issuers.renew().await;

@@ -1,26 +1,27 @@
-//! `[auth.issuers.NAME]`: an issuer, as it is written down.
+//! `[auth.issuers.NAME]`: the configuration of an external token issuer.
 
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// Whose tokens are good, and what they make of a user.
+/// Which tokens to accept from an issuer, and how to map them to users.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct IssuerOptions {
-    /// What its tokens say in `iss`. Accounts are bound to it: with another one here nobody finds his.
+    /// The `iss` claim of its tokens. Accounts are bound to this value, so changing it cuts users off from their
+    /// accounts.
     pub issuer: String,
-    /// What a token may say in `aud`: one of these.
+    /// The accepted `aud` values. A token must have one of them.
     pub audience: Vec<String>,
-    /// Where its keys are (JWKS); empty: in `jwks_file`.
+    /// The URL of its key set (JWKS). If empty, `jwks_file` is used.
     pub jwks_url: String,
-    /// A file with the same.
+    /// A file with its key set.
     pub jwks_file: PathBuf,
-    /// Whose certificates are good, PEM; empty: whom the machine trusts.
+    /// PEM file with the trusted CA certificates. If empty, the system's roots.
     pub ca_file: PathBuf,
-    /// The claim that says what a user is called.
+    /// The claim that holds the user's name.
     pub name_claim: String,
-    /// Whether who has no account gets one when he first signs in.
+    /// Whether to create an account when a user first signs in.
     pub create_users: bool,
 }
 

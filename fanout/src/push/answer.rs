@@ -1,4 +1,4 @@
-//! What a server answered, and what that means where nothing else is agreed.
+//! A provider's HTTP response, and its default interpretation.
 
 use std::time::{Duration, SystemTime};
 
@@ -8,20 +8,20 @@ use serde_json::Value;
 
 use super::Pushed;
 
-/// When to try again after "too many requests", unless it is said. Google's documents name a minute, others less.
+/// Default retry delay after "too many requests". Google documents a minute, and others less.
 const THROTTLED_AFTER: Duration = Duration::from_secs(60);
-/// The same after an error on the other side.
+/// Default retry delay after a server error.
 const BROKEN_AFTER: Duration = Duration::from_secs(10);
-/// Who says more is asked again all the same: a slip there shall not silence phones for days.
+/// Cap on `Retry-After`, so that a provider's mistake cannot stop notifications for days.
 const AFTER_MAX: Duration = Duration::from_secs(3600);
-/// Letters of an answer that are shown to operators.
+/// Number of characters of a response that are shown to operators.
 const EXCERPT_CHARS: usize = 200;
 
-/// An answer: all of its body, or as much as was taken.
+/// A response. Its body may be truncated.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub status: StatusCode,
-    /// What `Retry-After` said.
+    /// The `Retry-After` delay.
     pub after: Option<Duration>,
     pub body: Vec<u8>,
 }
@@ -32,14 +32,14 @@ impl Answer {
         serde_json::from_slice(&self.body).ok()
     }
 
-    /// The beginning of the body, on one line. It may repeat what was asked: see `unsaid`.
+    /// The start of the body, on one line. It may echo the request, so see `unsaid` for redaction.
     fn excerpt(&self) -> String {
-        // JSON in our own spelling: letters may come as numbers, which would hide what they repeat.
+        // Re-serialize JSON, because escaped characters would hide echoed text from redaction.
         let text = self.json().map_or_else(|| String::from_utf8_lossy(&self.body).into(), |json| json.to_string());
         text.chars().take(EXCERPT_CHARS).map(|letter| if letter.is_control() { ' ' } else { letter }).collect()
     }
 
-    /// What the status means by itself.
+    /// The outcome implied by the status code alone.
     pub fn by_status(&self) -> Pushed {
         match self.status.as_u16() {
             200..300 => Pushed::Accepted,
@@ -48,19 +48,19 @@ impl Answer {
         }
     }
 
-    /// Not now.
+    /// A temporary failure.
     pub fn later(&self) -> Pushed {
         let usual = if self.status == StatusCode::TOO_MANY_REQUESTS { THROTTLED_AFTER } else { BROKEN_AFTER };
         Pushed::Later { after: self.after.unwrap_or(usual) }
     }
 
-    /// Never.
+    /// A permanent failure.
     pub fn refused(&self) -> Pushed {
         Pushed::Refused { reason: format!("answered {}: {}", self.status.as_u16(), self.excerpt()).trim_end().into() }
     }
 }
 
-/// Seconds or a date, at least a second and at most an hour from now.
+/// Parses `Retry-After` as seconds or a date, clamped to between one second and one hour.
 pub(super) fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
     let after = match text.parse() {

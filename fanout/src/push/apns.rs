@@ -1,7 +1,8 @@
-//! Apple's push service: one HTTP/2 request a notice, with a token that we sign.
+//! The Apple Push Notification service (APNs) provider: one HTTP/2 request per notification, with a token that this
+//! server signs.
 //!
-//! What always holds: a provider token is used for 40 minutes. Apple takes one for an hour, and refuses who makes a new one more
-//! often than every 20 minutes.
+//! Invariant: a provider token is used for 40 minutes. Apple accepts one for an hour, and rejects senders that renew
+//! more often than every 20 minutes.
 
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ use super::unsaid::unsaid_of;
 use super::{Notice, Provider, Pushed};
 
 const RENEWED_AFTER_MS: u64 = 40 * 60 * 1000;
-/// More often is refused.
+/// Apple rejects more frequent renewals.
 const RENEWED_AT_MOST_EVERY_MS: u64 = 20 * 60 * 1000;
 /// Apple's limit.
 const COLLAPSE_ID_BYTES_MAX: usize = 64;
@@ -55,7 +56,7 @@ impl Apns {
     }
 
     async fn send(&self, notice: &Notice) -> Pushed {
-        // It becomes a part of the address; Apple's tokens are hexadecimal digits.
+        // The token becomes part of the URL, and Apple's tokens are hexadecimal.
         let token = &notice.target.token;
         if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return Pushed::Unregistered;
@@ -78,7 +79,7 @@ impl Apns {
         url.set_path(&format!("/3/device/{}", notice.target.token));
         let mut request = Request::new(Method::POST, url);
         let ends_at = self.caller.now().0 / 1000 + u64::from(notice.keep_secs);
-        // What only changes the badge can wait until the phone wakes for something else.
+        // A badge-only update can wait until the phone wakes for something else.
         let priority = if is_shown(notice) { 10 } else { 5 };
         let headers = request.headers_mut();
         headers.insert(AUTHORIZATION, bearer.clone());
@@ -118,7 +119,7 @@ impl Provider for Apns {
     }
 }
 
-/// As it is, or its digest if it is too long or would not do as a header.
+/// Returns the id unchanged, or its digest if it is too long or not a valid header value.
 fn collapse_id(id: &str) -> String {
     let fits = id.len() <= COLLAPSE_ID_BYTES_MAX && id.bytes().all(|byte| byte.is_ascii_graphic());
     if fits { id.into() } else { blake3::hash(id.as_bytes()).to_hex().to_string() }
@@ -174,7 +175,7 @@ impl Signer {
         made.bearer.clone()
     }
 
-    /// Another token to try with, if this one was refused for its age.
+    /// Returns a newer token to retry with, if this one was refused as expired.
     fn newer(&self, refused: &HeaderValue, answer: &Answer, now: TimeMs) -> Option<HeaderValue> {
         if answer.status.as_u16() != 403 || reason(answer) != "ExpiredProviderToken" {
             return None;
@@ -192,7 +193,7 @@ impl Signer {
     fn renew(&self, made: &mut Made, now: TimeMs) {
         match sign(&self.header, &self.team_id, &self.key, now) {
             Ok(bearer) => *made = Made { at: now, bearer },
-            // The key has signed before; Apple says what it makes of the old token.
+            // The key has signed successfully before. Keep the old token and let Apple accept or reject it.
             Err(error) => tracing::error!(%error, "cannot sign a provider token"),
         }
     }

@@ -1,7 +1,7 @@
-//! Whom the newest messages of a shard concern who may have to be woken.
+//! Finds the users who may need a push notification for a shard's newest messages.
 //!
-//! What always holds: who it is follows from the log alone, by interval, and who has left by now is nobody's concern; of a large group only
-//! those are looked at who are called by name.
+//! Invariants: recipients are determined from the log alone, by membership interval. Users who have since left are
+//! excluded. In a large group, only users mentioned by name are considered.
 
 use std::collections::BTreeSet;
 
@@ -15,17 +15,17 @@ use super::policy::{self, Member};
 use super::queue::Call;
 use crate::{Extras, Fault};
 
-/// Members looked at under one lock.
+/// Number of members examined under one lock.
 const MEMBERS_TOGETHER: usize = 500;
 
-/// A message, and whom it calls.
+/// A message and the users it mentions.
 struct Heard {
     record: Record,
     named: Vec<u64>,
 }
 
-/// Who may have to be woken for these records. Those before `since` are passed over; groups of more members than `group_members` are
-/// large.
+/// Returns the candidate notifications ("calls") for these records, skipping records older than `since`. A group with
+/// more than `group_members` members counts as large.
 pub(super) async fn calls(
     shard: &Shard,
     records: Vec<Record>,
@@ -89,7 +89,7 @@ async fn of_members(shard: &Shard, group: ConversationId, heard: &[Heard], calls
     Ok(())
 }
 
-/// Those of `users` whom some of the messages concern.
+/// Returns a call for each of `users` whom any of the messages concerns.
 fn called(
     state: &Look<'_>,
     conversation: ConversationId,
@@ -99,7 +99,7 @@ fn called(
 ) -> Vec<Call> {
     let call = |&user: &UserId| {
         let row = state.member(conversation, user)?;
-        // What he has, or was woken for, is passed over at once: a restart reads some of it again.
+        // Skip what the user has received or was already notified of, because a restart rereads some records.
         let has = row.read.max(row.delivered).max(row.woken);
         let concern = |one: &&Heard| {
             if one.record.head.seq <= has {
@@ -124,7 +124,7 @@ fn called(
     users.iter().filter_map(call).collect()
 }
 
-/// How a member stands to a message that does not call him.
+/// A member's relation to a message, assuming that it does not mention them.
 pub(super) fn member(row: &MemberRow, user: UserId, record: &Record, now: TimeMs) -> Member {
     Member {
         is_sender: record.head.sender == user,

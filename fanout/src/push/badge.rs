@@ -1,7 +1,11 @@
-//! Whose phones may show a number that is not right any more, since something was read elsewhere. Pure: the time comes as an argument.
+//! Tracks users whose app badge may be stale because they read messages on another device. It is pure, with time passed
+//! in.
 //!
-//! What always holds: a user has one place here, and all that he reads until it is due changes his number once; there are no more places than
-//! the limit says. Nothing of it is in the log: what is lost here is put right by the next push.
+//! Invariants:
+//!
+//! - A user is queued at most once, so all their reads until the due time cause one badge update.
+//! - The number of tracked users is bounded.
+//! - None of this is in the log. If it is lost, the next notification corrects the badge.
 
 use std::collections::BTreeSet;
 
@@ -9,39 +13,40 @@ use hashbrown::HashMap;
 use logstore::id::{TimeMs, UserId};
 use sequencer::state::PushToken;
 
-/// Who reads one conversation after the other changes the number once.
+/// Debounce delay, so that reading several conversations in a row causes one update.
 const READS_FOR_MS: u64 = 5000;
-/// Some always leave something unread, and all of it is counted at each look.
+/// Minimum interval between a user's recounts. Some users always have unread messages, and each recount covers all of
+/// them.
 const LOOK_EVERY_MS: u64 = 60_000;
-/// So often it is tried in vain, for a quarter of an hour.
+/// Maximum number of retries, which span about a quarter of an hour.
 const TRIES_MAX: u32 = 10;
 
-/// Somebody whose number is to be looked at.
+/// A user whose badge must be recounted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Reader {
     pub user: UserId,
-    /// The names of his devices that were connected when he read: they are told of it anyway.
+    /// Names of their devices that were connected when they read. Those learn of the read anyway.
     pub connected: Vec<String>,
-    /// How often his phones could not be told.
+    /// Number of failed update attempts.
     pub tries: u32,
 }
 
 impl Reader {
-    /// Whether a device of his has to be told by a push.
+    /// Whether one of the user's devices needs a push notification to update its badge.
     pub fn is_away(&self, device: &PushToken) -> bool {
         !self.connected.contains(&device.device)
     }
 }
 
-/// What phones show as far as this node has told them, if it is not 0.
+/// The nonzero badge that this node last sent to a user's phones.
 #[derive(Clone, Copy, Debug)]
 struct Shown {
     badge: u32,
-    /// When that was looked at for its own sake; `None`: it came with a message.
+    /// When it was last recounted after a read. `None` if it came with a message's notification.
     looked: Option<TimeMs>,
 }
 
-/// All of them.
+/// The badge state of all tracked users.
 #[derive(Debug)]
 pub(crate) struct Badges {
     users_max: usize,
@@ -51,12 +56,13 @@ pub(crate) struct Badges {
 }
 
 impl Badges {
-    /// Of at most so many users.
+    /// Tracks at most `users_max` users.
     pub fn of(users_max: usize) -> Badges {
         Badges { users_max, shown: HashMap::new(), readers: HashMap::new(), due: BTreeSet::new() }
     }
 
-    /// Somebody's phones show this number from now on. It came with a message, or was looked at for its own sake.
+    /// Records the badge sent to a user's phones. `looked` is the time of the recount, or `None` if the badge came with
+    /// a message.
     pub fn show(&mut self, user: UserId, badge: u32, looked: Option<TimeMs>) {
         if badge == 0 {
             self.shown.remove(&user);
@@ -65,12 +71,12 @@ impl Badges {
         }
     }
 
-    /// What his phones show; `None`: nothing, or nobody knows.
+    /// The badge on a user's phones. `None` if it is zero or unknown.
     pub fn shown(&self, user: UserId) -> Option<u32> {
         self.shown.get(&user).map(|shown| shown.badge)
     }
 
-    /// Somebody has read something. That is a reason to look at his number if his phones were woken for it, or show any.
+    /// Handles a read. Schedules a recount if the user had been notified of those messages or has a nonzero badge.
     pub fn read(&mut self, user: UserId, was_woken: bool, connected: impl FnOnce() -> Vec<String>, now: TimeMs) {
         let shown = self.shown.get(&user);
         if !was_woken && shown.is_none() {
@@ -85,14 +91,15 @@ impl Badges {
         }
     }
 
-    /// The next one who is due; he has no place here then.
+    /// Removes and returns the next user who is due.
     pub fn take(&mut self, now: TimeMs) -> Option<Reader> {
         let &(due, user) = self.due.first().filter(|(due, _)| *due <= now)?;
         self.due.remove(&(due, user));
         self.readers.remove(&user)
     }
 
-    /// His phones could not be told: again then, unless it was in vain too often or he has read more meanwhile.
+    /// Schedules a retry after a failed update, unless there have been too many or a newer read has queued the user
+    /// again.
     pub fn again(&mut self, reader: Reader, at: TimeMs) {
         if reader.tries < TRIES_MAX && !self.readers.contains_key(&reader.user) {
             self.add(Reader { tries: reader.tries + 1, ..reader }, at);

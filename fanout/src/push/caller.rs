@@ -1,7 +1,8 @@
-//! Asks somebody else's server over HTTPS, within bounds.
+//! A bounded HTTPS client for calling external servers.
 //!
-//! What always holds: a request ends in time, so many are under way at once, and of an answer no more is read than its bound,
-//! whatever the other side does. No redirect is followed: it would carry secrets to where nobody configured them to go.
+//! Invariants: a request's duration, the number of concurrent requests and the bytes read of a response are bounded,
+//! whatever the server does. Redirects are not followed, because they would carry secrets to an unconfigured
+//! destination.
 
 use std::error::Error as _;
 use std::path::Path;
@@ -24,30 +25,30 @@ use super::answer::{Answer, retry_after};
 use super::public::PublicOnly;
 use crate::Limits;
 
-/// When to try again after no answer: a restart or a lost route takes seconds.
+/// Retry delay after no response. A restart or a lost route takes seconds.
 const SILENT_AFTER: Duration = Duration::from_secs(10);
-/// A connection that nothing comes from is asked whether it lives, so that one that was forgotten on the way holds up one notice at most.
+/// Keepalive interval for a silent connection, so that one dropped by the network delays at most one notification.
 const ALIVE_EVERY: Duration = Duration::from_secs(20);
 
-/// Which HTTP is spoken.
+/// The HTTP version to use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Http {
     /// Whatever the server prefers.
     Any,
-    /// Version 2 and nothing else.
+    /// HTTP/2 only.
     Two,
 }
 
-/// How much is asked at once, and how much of an answer is taken.
+/// Limits on requests and responses.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// Requests under way; one more waits.
+    /// Maximum number of requests in flight. Further requests wait.
     pub requests: usize,
-    /// How long a request may take, waiting included.
+    /// Request timeout, including that wait.
     pub within: Duration,
-    /// Most bytes in a request's body.
+    /// Maximum size of a request body.
     pub request_bytes: usize,
-    /// Most bytes read of an answer's body.
+    /// Maximum bytes read of a response body.
     pub answer_bytes: usize,
 }
 
@@ -63,32 +64,33 @@ impl From<&Limits> for Bounds {
     }
 }
 
-/// Asks one server.
+/// An HTTP client for one server.
 pub struct Caller {
-    /// For logs and figures.
+    /// The name used in logs and metrics.
     name: Arc<str>,
     client: Client,
     clock: Arc<dyn Clock>,
     bounds: Bounds,
     turns: Semaphore,
-    /// Whether the last request was left without an answer: told once, not for every notice.
+    /// Whether the last request got no response. The failure is logged once, not for every notification.
     is_silent: AtomicBool,
 }
 
 impl Caller {
-    /// Trusts the certificates in a PEM file; with an empty path whom this machine trusts.
+    /// Trusts the certificates in the PEM file `roots`, or the system's roots if the path is empty.
     pub fn open(name: &str, roots: &Path, http: Http, bounds: Bounds, clock: Arc<dyn Clock>) -> Result<Caller, String> {
         let client = client(roots, http, bounds.within)?.build().map_err(words_of)?;
         Ok(Caller::with(name, client, bounds, clock))
     }
 
-    /// The same for addresses that users name: it connects to none that only this server reaches.
+    /// Like `open`, for user-supplied URLs. It connects only to public addresses.
     pub fn open_to_public(name: &str, roots: &Path, bounds: Bounds, clock: Arc<dyn Clock>) -> Result<Caller, String> {
         let client = client(roots, Http::Any, bounds.within)?.dns_resolver(PublicOnly).build().map_err(words_of)?;
         Ok(Caller::with(name, client, bounds, clock))
     }
 
-    /// Another server, asked by the same means: one that is slow holds up no other.
+    /// A client for another server. It shares the HTTP client but has its own concurrency limit, so a slow server
+    /// delays no other.
     pub fn another(&self, name: &str) -> Caller {
         Caller::with(name, self.client.clone(), self.bounds, self.clock.clone())
     }
@@ -103,7 +105,7 @@ impl Caller {
         self.clock.now()
     }
 
-    /// Asks. Without an answer it says when to try again.
+    /// Sends a request. If there is no response, the error gives the retry delay.
     pub(super) async fn ask(&self, request: Request) -> Result<Answer, Pushed> {
         let bytes = request.body().and_then(|body| body.as_bytes()).map_or(0, <[u8]>::len);
         if bytes > self.bounds.request_bytes {
@@ -115,12 +117,12 @@ impl Caller {
         let Ok(asked) = timeout_at(until, self.begin(request)).await else {
             return Err(self.no_answer("nothing came in time"));
         };
-        // Held until the answer is read.
+        // The permit is held until the response has been read.
         let (_turn, response) = asked.map_err(|why| self.no_answer(&why))?;
         Ok(self.read(response, until).await)
     }
 
-    /// What lies at an address.
+    /// Fetches the body at a URL.
     pub(crate) async fn get(&self, url: reqwest::Url) -> Result<Vec<u8>, String> {
         match self.ask(Request::new(reqwest::Method::GET, url)).await {
             Ok(answer) if answer.status.is_success() => Ok(answer.body),
@@ -135,7 +137,7 @@ impl Caller {
         Ok((turn, response))
     }
 
-    /// What is too long, too slow or cut off is left: the status has to do then.
+    /// Reads a response. A body that is too long, too slow or cut off is truncated, and the status must then suffice.
     async fn read(&self, mut response: Response, until: Instant) -> Answer {
         let now: SystemTime = UNIX_EPOCH + Duration::from_millis(self.now().0);
         let (status, after) = (response.status(), retry_after(response.headers(), now));
@@ -193,7 +195,7 @@ fn client(roots: &Path, http: Http, within: Duration) -> Result<ClientBuilder, S
     let client = Client::builder()
         .tls_backend_preconfigured(tls)
         .redirect(reqwest::redirect::Policy::none())
-        // Where requests go is in the configuration, all of it.
+        // The configuration alone determines where requests go.
         .no_proxy()
         .user_agent(concat!("skein/", env!("CARGO_PKG_VERSION")))
         .connect_timeout(within)
@@ -211,7 +213,7 @@ fn read_roots(file: &Path) -> Result<RootCertStore, String> {
     if roots.is_empty() { Err(format!("{} holds no certificate", file.display())) } else { Ok(roots) }
 }
 
-/// An error with its causes, without the address: a secret may be in it.
+/// Formats an error with its causes. Omits the URL, which may contain a secret.
 fn words_of(error: reqwest::Error) -> String {
     let error = error.without_url();
     let mut words = error.to_string();

@@ -1,4 +1,5 @@
-//! Any provider that takes a request a notice: what is asked and what answers mean is written in the configuration.
+//! The generic HTTP provider, for any service that takes one request per notification. The configuration defines the
+//! request and how to interpret responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use super::template::{Place, Template, Values};
 use super::unsaid::{unsaid, unsaid_of};
 use super::{Notice, Provider, Pushed};
 
-/// A provider by its description.
+/// A provider defined by configuration.
 pub(super) struct Channel {
     draft: Draft,
     secret: Secret,
@@ -87,7 +88,7 @@ impl Channel {
         self.caller.ask(request).await
     }
 
-    /// Whether the answer is only that the access token is too old.
+    /// Whether the response only means that the access token has expired.
     async fn is_stale(&self, token: &Secret, answer: &Answer, json: Option<&Value>) -> bool {
         match &self.login {
             Some(login) if login.again.hold(answer, json.unwrap_or(&Value::Null)) => {
@@ -105,7 +106,7 @@ impl Channel {
             _ if self.later.hold(answer, &json) => answer.later(),
             _ if self.accepted.hold(answer, &json) => Pushed::Accepted,
             Pushed::Accepted if self.accepted.is_empty() => Pushed::Accepted,
-            // Neither yes nor no: something in between has answered in its place.
+            // Not the expected JSON, so an intermediary probably answered in the provider's place.
             Pushed::Accepted if is_garbled => answer.later(),
             Pushed::Accepted => answer.refused(),
             other => other,
@@ -119,7 +120,7 @@ impl Provider for Channel {
     }
 }
 
-/// How an access token is had.
+/// The request that obtains an access token.
 struct Login {
     draft: Draft,
     sign: Template,
@@ -177,7 +178,7 @@ fn digest(with: Digest, text: &str) -> String {
     }
 }
 
-/// The names of an answer's fields, and what is a number: a text may be a token.
+/// Lists a response's field names, with only their numeric values, since a string might be a token.
 fn outline(json: &Value) -> String {
     let fields = json.as_object().into_iter().flatten().map(|(name, value)| match value {
         Value::Number(number) => format!("{name} {number}"),

@@ -1,7 +1,8 @@
-//! What becomes of a call when it is due: asked of the shards, of all nodes, and of the policy.
+//! Decides what to do with a pending notification ("call") when it is due, by consulting the shards, presence on all
+//! nodes, and the policy.
 //!
-//! What always holds: everything is looked at anew, for what was read, muted, left, recalled or blocked while the call waited wakes nobody, and
-//! what was edited is told as it is now.
+//! Invariant: everything is checked again at that point. A message that was read, recalled, muted, left or blocked in
+//! the meantime notifies nobody, and an edited message is shown in its current form.
 
 use std::sync::Arc;
 
@@ -17,14 +18,15 @@ use crate::changes::Known;
 use crate::service::Services;
 use crate::{Extras, Fault, Limits};
 
-/// A phone that was off for a week is told when it is on again; the newest of each conversation.
+/// How long a provider keeps a notification. A phone that was off for a week still gets the newest one of each
+/// conversation.
 pub(super) const KEEP_SECS: u32 = 7 * 24 * 3600;
-/// A silent connection is noticed so much later than its limit says, at most.
+/// Maximum delay beyond the idle limit before a silent connection is noticed.
 const SILENT_MS: u64 = 10_000;
-/// The newest messages of a call, which are looked through for one to wake for.
+/// Number of a call's newest messages that are searched for one to notify about.
 const LOOKED_THROUGH: u64 = 32;
 
-/// What is asked.
+/// The services that a decision consults.
 pub(super) struct Deciding {
     pub services: Arc<Services>,
     pub sequencer: Arc<Sequencer>,
@@ -33,17 +35,17 @@ pub(super) struct Deciding {
     pub limits: Arc<Limits>,
 }
 
-/// What becomes of a call.
+/// The decision for a call.
 pub(super) enum Decided {
-    /// These go out.
+    /// Send these notifications.
     Wake(Vec<(Notice, TimeMs)>),
-    /// Again after so many milliseconds.
+    /// Decide again after this many milliseconds.
     Wait(u64),
-    /// Nobody is woken.
+    /// Send nothing.
     Leave(Why),
 }
 
-/// What the conversation's shard says.
+/// The state read from the conversation's shard.
 struct Seen {
     row: MemberRow,
     now: TimeMs,
@@ -51,16 +53,16 @@ struct Seen {
     in_large_group: bool,
 }
 
-/// What a push tells of.
+/// The message that a notification is about.
 struct Message {
-    /// With its newest content.
+    /// The record, with its newest content.
     record: Record,
-    /// Whether it, or one before it that he was not woken for, calls him.
+    /// Whether it, or an earlier message that the user was not notified of, mentions them.
     is_mention: bool,
 }
 
 impl Deciding {
-    /// Decides. Each notice comes with the time at which its token was registered.
+    /// Decides a call. Each notification is returned with the time at which its token was registered.
     pub async fn decide(&self, shard: &Shard, call: &Call, tokens: Vec<PushToken>) -> Result<Decided, Fault> {
         if tokens.is_empty() {
             return Ok(Decided::Leave(Why::NoDevice));
@@ -69,7 +71,7 @@ impl Deciding {
         let Some(seen) = shard.look(|state, _| Seen::of(state, call, large)).await? else {
             return Ok(Decided::Leave(Why::NotHis));
         };
-        // Most have it by now: nobody is asked for them whether they are there.
+        // Most users have the message by now, so skip the presence query for them.
         let reached = seen.row.read.max(seen.row.delivered);
         if reached >= call.seq {
             return Ok(Decided::Leave(Why::Reached));
@@ -96,8 +98,8 @@ impl Deciding {
         }
     }
 
-    /// The newest message of a call that he is still to be woken for: later ones may have been recalled meanwhile, or come from somebody
-    /// whom he has blocked.
+    /// Finds a call's newest message that still warrants a notification. Later ones may have been recalled, or be from
+    /// a blocked sender.
     async fn newest(
         &self,
         shard: &Shard,
@@ -156,7 +158,7 @@ impl Deciding {
         Ok(left.collect())
     }
 
-    /// What the sender of a message is called where it was written.
+    /// The sender's display name in the message's conversation.
     async fn sender(&self, record: &Record) -> Result<String, Fault> {
         let (conversation, sender) = (record.head.conversation, record.head.sender);
         let here = |state: &Look<'_>| Some(state.member(conversation, sender)?.nickname().to_owned());
@@ -170,7 +172,7 @@ impl Deciding {
         Ok(self.services.relations.cards(&[sender]).await?.into_iter().next().map_or_else(String::new, name))
     }
 
-    /// Title and body: who writes, or where, and what.
+    /// Builds the title (the sender or group) and the body.
     async fn words(&self, record: &Record, group: Option<String>) -> Result<(String, String), Fault> {
         let sender = self.sender(record).await?;
         let bytes_max = self.limits.push_text_bytes as usize;
@@ -186,7 +188,7 @@ impl Deciding {
     }
 }
 
-/// For how long a provider tries to bring a push: no longer than its message lasts.
+/// How long a provider may try to deliver a notification. Never beyond the message's expiry.
 fn keep_secs(record: &Record, now: TimeMs) -> u32 {
     match record.head.expires {
         TimeMs(0) => KEEP_SECS,
@@ -194,7 +196,7 @@ fn keep_secs(record: &Record, now: TimeMs) -> u32 {
     }
 }
 
-/// Messages as a user reads them by now: what a sender has taken back by an edit is told to nobody, and calls nobody.
+/// Applies the edits visible to the user, so that text and mentions removed by an edit are not used.
 async fn as_they_are_now(
     shard: &Shard,
     (user, conversation): (UserId, ConversationId),
@@ -207,7 +209,7 @@ async fn as_they_are_now(
 }
 
 impl Seen {
-    /// `None`: he has nothing to do with it. Groups of more members than `large` are large.
+    /// Returns `None` if the user is not in the conversation. A group with more than `large` members counts as large.
     fn of(state: &Look<'_>, call: &Call, large: u64) -> Option<Seen> {
         let (user, conversation) = call.place;
         let row = state.member(conversation, user)?.clone();

@@ -1,7 +1,7 @@
-//! A request with places for values.
+//! HTTP request templates with placeholders.
 //!
-//! What always holds: what is configured makes a good request whatever the values are, or is refused at the start; a value changes
-//! neither the host nor the path that is asked.
+//! Invariants: a template yields a valid request for any values, or is rejected at startup. A value can never redirect
+//! the request to another host or path.
 
 use logstore::id::{ConversationId, SeqId, TimeMs, UserId};
 use reqwest::header::{CONTENT_TYPE, HeaderName, HeaderValue};
@@ -12,7 +12,7 @@ use super::setup::{Settings, SetupError, read_url};
 use super::template::{Place, Template, Values, percent};
 use super::{Notice, PushTarget};
 
-/// How a request is written down.
+/// A request template as written in the configuration.
 pub(super) struct Written<'a> {
     pub method: &'a str,
     pub url: &'a str,
@@ -21,7 +21,7 @@ pub(super) struct Written<'a> {
     pub form: &'a [String],
 }
 
-/// The same, read.
+/// A parsed request template.
 pub(super) struct Draft {
     method: Method,
     url: Template,
@@ -31,7 +31,7 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// Reads it, and tries it with values that nobody would wish for.
+    /// Parses a template and tests it with awkward values.
     pub fn read(at: &Settings, written: &Written<'_>) -> Result<Draft, SetupError> {
         let method = match written.method {
             "GET" => Method::GET,
@@ -53,7 +53,7 @@ impl Draft {
         Ok(draft)
     }
 
-    /// The request for these values.
+    /// Builds the request for these values.
     pub fn fill(&self, values: &Values<'_>) -> Result<Request, String> {
         let mut request = Request::new(self.method.clone(), self.address(values)?);
         let json = self.json.as_ref().map(|json| json.fill(values, Place::Json));
@@ -80,7 +80,7 @@ impl Draft {
     fn address(&self, values: &Values<'_>) -> Result<Url, String> {
         let text = self.url.fill(values, Place::Url);
         let path = text.split(['?', '#']).next().unwrap_or_default();
-        // Such a step is taken by whoever reads the address: a value must not lead out of its place.
+        // URL parsers resolve `.` and `..` segments, which would let a value escape its position in the path.
         if path.split('/').any(|step| matches!(step.to_ascii_lowercase().replace("%2e", ".").as_str(), "." | "..")) {
             return Err("a value would lead to another path".into());
         }
@@ -121,7 +121,7 @@ impl Draft {
     }
 }
 
-/// The host has to be there before any place: nobody but the configuration says who is asked.
+/// Parses a URL template. The host must precede any placeholder, so that only the configuration chooses the server.
 fn read_address(text: &str) -> Result<Template, String> {
     let url = Template::read(text)?;
     let beginning = url.beginning();

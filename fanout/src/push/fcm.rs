@@ -1,5 +1,5 @@
-//! Google's push service (Firebase Cloud Messaging, HTTP v1): one request a notice, with an access token that the service account's
-//! key is changed for.
+//! The Firebase Cloud Messaging (HTTP v1) provider: one request per notification, with an access token obtained with
+//! the service account's key.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,11 +21,11 @@ use super::setup::{Secret, Settings, SetupError, read_url};
 use super::unsaid::unsaid_of;
 use super::{Notice, Provider, Pushed};
 
-/// All that the access token is good for.
+/// The only OAuth scope of the access token.
 const SCOPE: &str = "https://www.googleapis.com/auth/firebase.messaging";
-/// `urn:ietf:params:oauth:grant-type:jwt-bearer` in a form.
+/// `urn:ietf:params:oauth:grant-type:jwt-bearer`, form-encoded.
 const GRANT: &str = "urn%3Aietf%3Aparams%3Aoauth%3Agrant-type%3Ajwt-bearer";
-/// Google's limit for what is signed.
+/// Google's maximum lifetime for a signed assertion.
 const ASSERTION_SECONDS: u64 = 3600;
 
 /// Google's push service for one project.
@@ -102,7 +102,7 @@ impl Provider for Fcm {
     }
 }
 
-/// For apps on Apple's phones that are reached through Google: what its own service would be told, beside title and body.
+/// The APNs fields, other than title and body, for iOS apps that are reached through FCM.
 fn for_apple(notice: &Notice) -> Value {
     match is_shown(notice) {
         true => json!({ "badge": notice.badge, "sound": "default", "mutable-content": 1 }),
@@ -114,7 +114,7 @@ fn meaning(answer: &Answer) -> Pushed {
     let error = answer.json().and_then(|mut said| Some(said.get_mut("error")?.take())).unwrap_or_default();
     match code_of(&error) {
         "UNREGISTERED" => Pushed::Unregistered,
-        // Also said of all else that may be wrong with a request: only the device's token makes it the device's end.
+        // This code covers any invalid request. The device is gone only if the error names its token.
         "INVALID_ARGUMENT" if names_token(&error) => Pushed::Unregistered,
         _ => answer.by_status(),
     }
@@ -124,7 +124,7 @@ fn details(error: &Value) -> impl Iterator<Item = &Value> {
     error["details"].as_array().into_iter().flatten()
 }
 
-/// What Google's push service calls the error; the general name is a coarser one.
+/// The FCM-specific error code, or else the coarser general status.
 fn code_of(error: &Value) -> &str {
     let own = details(error).find_map(|detail| detail["errorCode"].as_str());
     own.or(error["status"].as_str()).unwrap_or_default()
@@ -143,12 +143,12 @@ struct Account {
     email: String,
     key: EncodingKey,
     header: Header,
-    /// Whom the assertion is for, also where something stands in between.
+    /// The assertion's audience. It stays the same when requests go through an intermediary.
     audience: String,
     token_url: Url,
 }
 
-/// The file as Google gives it out; it has more than this.
+/// The fields used from Google's service account file.
 #[derive(Deserialize)]
 struct AccountFile {
     project_id: String,
@@ -177,7 +177,7 @@ struct Grant {
 impl Account {
     fn open(at: &Settings, options: &FcmOptions) -> Result<Account, SetupError> {
         let text = at.secret("account_file", &options.account_file)?;
-        // The error says where, never what: the file holds a key.
+        // Report only the error's position, because the file contains a key.
         let no_account = |error: serde_json::Error| {
             at.wrong(
                 "account_file",
@@ -225,7 +225,7 @@ impl Account {
                 Ok(Granted { token: Secret::new(&grant.access_token), lasts })
             }
             (Pushed::Accepted, Err(error)) => {
-                // What came is not shown: it may hold a token.
+                // The body is not logged, because it may contain a token.
                 tracing::warn!(line = error.line(), "the answer to a login at Google is none");
                 Err(answer.later())
             }

@@ -1,4 +1,5 @@
-//! In development: what would go out is said in the node's own log, so that pushes and webhooks can be tried without anybody's account.
+//! A development provider that writes push notifications and webhooks to the node's log, so they can be tried without
+//! an external account.
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -7,12 +8,12 @@ use futures::future::BoxFuture;
 use super::{Notice, Provider, Pushed};
 use crate::hook::Post;
 
-/// Takes everything, and sends nothing.
+/// Accepts and logs everything, and sends nothing.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct InLog;
 
 impl InLog {
-    /// Its name among providers, and its address among receivers.
+    /// Its name as a provider, and its URL as a webhook receiver.
     pub const NAME: &'static str = "log";
 }
 

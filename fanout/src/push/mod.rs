@@ -1,24 +1,28 @@
-//! Wakes phones whose users are not connected, and tells other servers.
+//! Push notifications for users who are not connected, and the HTTP client for calling other servers.
 //!
 //! ```text
 //!   a shard's log ──▶ audience ──▶ queue ──▶ decide ──▶ provider ──▶ done, or again later
 //!        ▲                                   (policy)                        │
-//!        └───────────────── noted: everything up to here is done with ◀──────┘
+//!        └───────────────── position: everything up to here is done ◀────────┘
 //!
-//! audience queue decide policy pace worker    who is pushed what, and when
-//! badge silent                                what was read elsewhere
-//! provider                                    the seam: what is pushed, and what may come of it
+//! audience queue decide policy pace worker    recipients, content and timing
+//! badge silent                                badge updates after reads on another device
+//! provider                                    the provider trait, its notification and outcomes
 //! apns fcm channel webhook in_log             one kind of provider each
-//! caller answer public                        one request within bounds, whom it may reach, and what its answer means
-//! pass                                        access tokens that are asked for once
-//! draft template rule                         requests and answers that the configuration describes
-//! unsaid                                      what no log shows
+//! caller answer public                        bounded HTTP requests, allowed addresses, response handling
+//! pass                                        the access token cache
+//! draft template rule                         configurable request templates and response rules
+//! unsaid                                      redaction for logs
 //! ```
 //!
-//! What always holds: the log is the queue. Who leads a shard follows it from where the log says that pushes have got to, and what waits in
-//! memory is above that: it comes again after a crash, and at another leader. So a message wakes at least once whom it has to wake, and
-//! newer ones of a conversation take the place of older ones. A provider is known by its name in the configuration, is complete when the
-//! node starts, and answers within a bounded time.
+//! Invariants:
+//!
+//! - The log is the queue. A shard's leader follows it from the stored position. Everything waiting in memory is above
+//!   that position, so it is read again after a crash or a leader change.
+//! - A message therefore notifies its recipients at least once, although newer messages of a conversation replace older
+//!   ones.
+//! - A provider is identified by its configured name, is fully set up when the node starts, and responds within a
+//!   bounded time.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -65,7 +69,7 @@ pub use setup::{Secret, SetupError, read_secret};
 pub(crate) use worker::begin;
 pub use worker::{PushOptions, WhoIsThere, start};
 
-/// The longest name of a provider, which each of a user's devices keeps, and of a webhook, which is a part of each metric.
+/// Maximum length of a provider's name, which is stored for each device, and of a webhook's, which appears in metrics.
 pub(crate) const NAME_BYTES_MAX: usize = 32;
 
 /// Whether a provider or a webhook may have this name.
@@ -81,7 +85,7 @@ pub struct Providers {
 }
 
 impl Providers {
-    /// Makes all of them ready: reads their keys, asks nobody.
+    /// Sets up all providers. Reads their keys but makes no requests.
     pub fn open(
         configured: &BTreeMap<String, ProviderOptions>,
         limits: &Limits,
@@ -94,7 +98,7 @@ impl Providers {
             .collect()
     }
 
-    /// With one more, unless there is one of that name.
+    /// Adds a provider, unless one with that name exists.
     pub fn or(mut self, name: &str, provider: Arc<dyn Provider>) -> Providers {
         self.by_name.entry(name.into()).or_insert(provider);
         self
@@ -105,7 +109,7 @@ impl Providers {
         self.by_name.get(name)
     }
 
-    /// Whether one of that name changes the number on a phone without a sound.
+    /// Whether the named provider supports silent badge updates.
     fn change_badge(&self, name: &str) -> bool {
         self.get(name).is_some_and(|provider| provider.changes_badge())
     }

@@ -1,6 +1,6 @@
-//! `[push.providers.NAME]`: what a provider needs to know, as it is written down.
+//! `[push.providers.NAME]`: the configuration of push providers.
 //!
-//! What always holds: these are plain data that may be printed; secrets are in the files that they name.
+//! Invariant: these options are plain data and safe to print. Secrets are in the files they name.
 
 use std::path::PathBuf;
 
@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "lowercase")]
 pub enum ProviderOptions {
-    /// Apple's.
+    /// Apple Push Notification service.
     Apns(ApnsOptions),
-    /// Google's.
+    /// Firebase Cloud Messaging.
     Fcm(FcmOptions),
-    /// Any other that takes a request a notice.
+    /// Any other service that takes one HTTP request per notification.
     Http(Box<HttpOptions>),
-    /// A server of one's own.
+    /// The operator's own server.
     Webhook(WebhookOptions),
 }
 
@@ -24,19 +24,19 @@ pub enum ProviderOptions {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ApnsOptions {
-    /// Where Apple listens; apps that were not installed from the store have another one.
+    /// Apple's endpoint. Apps that were not installed from the store use a different one.
     pub endpoint: String,
-    /// Whose certificates are good, PEM; empty: whom the machine trusts.
+    /// PEM file with the trusted CA certificates. If empty, the system's roots.
     pub ca_file: PathBuf,
-    /// The signing key as Apple gives it out (`AuthKey_KEYID.p8`).
+    /// The signing key, as downloaded from Apple (`AuthKey_KEYID.p8`).
     pub key_file: PathBuf,
-    /// The key's id, 10 letters.
+    /// The key's id, 10 characters.
     pub key_id: String,
-    /// The developer team's id, 10 letters.
+    /// The developer team's id, 10 characters.
     pub team_id: String,
     /// The app's bundle id.
     pub topic: String,
-    /// What is heard: a sound of the app, or "default"; empty: nothing.
+    /// The notification sound: one of the app's, or "default". Empty for none.
     pub sound: String,
 }
 
@@ -58,15 +58,15 @@ impl Default for ApnsOptions {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct FcmOptions {
-    /// Where Google listens.
+    /// Google's endpoint.
     pub endpoint: String,
-    /// Whose certificates are good, PEM; empty: whom the machine trusts.
+    /// PEM file with the trusted CA certificates. If empty, the system's roots.
     pub ca_file: PathBuf,
-    /// The service account as Google gives it out (JSON).
+    /// The service account file, as downloaded from Google (JSON).
     pub account_file: PathBuf,
-    /// Where the account's key is changed for an access token; empty: where the account says.
+    /// The URL for obtaining access tokens. If empty, the one in the account file.
     pub token_endpoint: String,
-    /// The app's notification channel on Android; empty: its default.
+    /// The app's notification channel on Android. If empty, its default channel.
     pub channel: String,
 }
 
@@ -82,31 +82,31 @@ impl Default for FcmOptions {
     }
 }
 
-/// `kind = "http"`: a request with places for values, and what its answers mean.
+/// `kind = "http"`: a request template with placeholders, and rules for interpreting responses.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct HttpOptions {
     /// GET, POST or PUT.
     pub method: String,
-    /// Where to; the host is written as it is.
+    /// The URL template. Its host must be literal.
     pub url: String,
-    /// Whose certificates are good, PEM; empty: whom the machine trusts.
+    /// PEM file with the trusted CA certificates. If empty, the system's roots.
     pub ca_file: PathBuf,
-    /// Holds what stands for `${secret}`; empty: there is none.
+    /// File with the value of `${secret}`. Empty for none.
     pub secret_file: PathBuf,
-    /// `name: value`, each.
+    /// Request headers, each as `name: value`.
     pub headers: Vec<String>,
-    /// JSON; empty: none.
+    /// The JSON body template. Empty for none.
     pub body: String,
-    /// `name=value`, each: the request is a form then, in which `${json}` is `body`.
+    /// Form fields, each as `name=value`. If given, the request is a form, in which `${json}` stands for `body`.
     pub form: Vec<String>,
-    /// Answers that mean it is on its way; empty: every status 2xx.
+    /// Responses that mean success. If empty, any 2xx status.
     pub accepted: Vec<String>,
-    /// Answers that mean the device is gone.
+    /// Responses that mean the device is no longer registered.
     pub unregistered: Vec<String>,
-    /// Answers that mean not now, besides status 408, 425, 429 and 5xx.
+    /// Responses that mean "retry later", in addition to status 408, 425, 429 and 5xx.
     pub later: Vec<String>,
-    /// What has to be asked first.
+    /// The login request that must be made first.
     pub login: LoginOptions,
 }
 
@@ -128,27 +128,27 @@ impl Default for HttpOptions {
     }
 }
 
-/// `[push.providers.NAME.login]`: a request whose answer holds what stands for `${access_token}`.
+/// `[push.providers.NAME.login]`: a request whose response holds the value of `${access_token}`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LoginOptions {
-    /// Where to; empty: there is no login.
+    /// The URL. Empty if no login is needed.
     pub url: String,
-    /// `name: value`, each.
+    /// Request headers, each as `name: value`.
     pub headers: Vec<String>,
-    /// JSON; empty: none.
+    /// The JSON body template. Empty for none.
     pub body: String,
-    /// `name=value`, each.
+    /// Form fields, each as `name=value`.
     pub form: Vec<String>,
-    /// A text whose digest stands for `${sign}`.
+    /// A template whose digest is the value of `${sign}`.
     pub sign: String,
-    /// Which digest, in small hexadecimal digits.
+    /// The digest algorithm. The digest is written in lowercase hexadecimal.
     pub sign_with: Digest,
-    /// Where in the answer the access token is.
+    /// The path of the access token in the response.
     pub token: String,
-    /// How long it is good.
+    /// The access token's lifetime.
     pub lasts_seconds: u64,
-    /// Answers to a push that mean it is good no longer.
+    /// Responses to a notification that mean the access token has expired.
     pub again: Vec<String>,
 }
 
@@ -168,13 +168,13 @@ impl Default for LoginOptions {
     }
 }
 
-/// What a signature is made with.
+/// The digest algorithm for `${sign}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Digest {
     /// SHA-256.
     Sha256,
-    /// MD5, where a provider wants nothing better.
+    /// MD5, for providers that require it.
     Md5,
 }
 
@@ -182,10 +182,10 @@ pub enum Digest {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct WebhookOptions {
-    /// Where to.
+    /// The URL.
     pub url: String,
-    /// Whose certificates are good, PEM; empty: whom the machine trusts.
+    /// PEM file with the trusted CA certificates. If empty, the system's roots.
     pub ca_file: PathBuf,
-    /// Holds the secrets that requests are signed with, one a line.
+    /// File with the secrets that sign requests, one per line.
     pub secret_file: PathBuf,
 }

@@ -1,17 +1,17 @@
-//! Providers that do not take anything just now are left alone, so that a dead one holds up nobody else. Pure.
+//! Provider backoff. A failing provider is paused, so that it does not delay the others. Pure logic.
 
 use std::time::Duration;
 
 use hashbrown::HashMap;
 use logstore::id::TimeMs;
 
-/// One device may be told to wait; so many in a row are the provider's own trouble.
+/// Consecutive failures before a provider is paused. A single one may concern only one device.
 const FAILURES: u32 = 8;
-/// First wait of a push that was not taken; doubled up to the last.
+/// A notification's retry delay starts at the first value and doubles up to the last.
 const FIRST_MS: u64 = 1000;
 const LAST_MS: u64 = 5 * 60 * 1000;
 
-/// What is known of the providers.
+/// The backoff state of all providers.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     troubled: HashMap<String, Trouble>,
@@ -24,18 +24,18 @@ struct Trouble {
 }
 
 impl Pace {
-    /// Until when a provider is left alone, if it is.
+    /// If a provider is paused, the time at which the pause ends.
     pub fn rests(&self, provider: &str, now: TimeMs) -> Option<TimeMs> {
         let trouble = self.troubled.get(provider)?;
         (trouble.failures >= FAILURES && trouble.until > now).then_some(trouble.until)
     }
 
-    /// It has answered something else than "later".
+    /// Records a response other than "retry later", which resets the provider's state.
     pub fn answered(&mut self, provider: &str) {
         self.troubled.remove(provider);
     }
 
-    /// It takes nothing before then.
+    /// Records a "retry later" response.
     pub fn later(&mut self, provider: &str, after: Duration, now: TimeMs) {
         let trouble = self.troubled.entry_ref(provider).or_default();
         trouble.failures += 1;
@@ -44,7 +44,8 @@ impl Pace {
     }
 }
 
-/// When something is tried again after so many tries, if its provider names no later time.
+/// The time of the next retry after `tries` attempts: the exponential backoff, or the provider's delay if that is
+/// longer.
 pub(super) fn next_try(tries: u32, after: Duration, now: TimeMs) -> TimeMs {
     let own = FIRST_MS.saturating_mul(1 << tries.min(16)).min(LAST_MS);
     TimeMs(now.0 + own.max((after.as_millis() as u64).min(LAST_MS)))

@@ -1,7 +1,7 @@
-//! An access token that is asked for once and good for a while.
+//! A cache for a provider's access token.
 //!
-//! What always holds: one login is under way at a time, and all who wait for it share its outcome, also when it fails: a thousand
-//! notices are no storm of logins.
+//! Invariant: only one login runs at a time, and all callers waiting for it share its outcome, even a failure. A
+//! thousand notifications therefore do not cause a storm of logins.
 
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,20 +13,20 @@ use tokio::sync::Mutex;
 use super::Pushed;
 use super::setup::Secret;
 
-/// A token is renewed so long before it ends: longer than any request takes.
+/// A token is renewed this long before it expires, which is longer than any request takes.
 const RENEWED_BEFORE: Duration = Duration::from_secs(60);
 
-/// What a login gave.
+/// The result of a login.
 pub(super) struct Granted {
     pub token: Secret,
-    /// How long it is good.
+    /// The token's lifetime.
     pub lasts: Duration,
 }
 
-/// Keeps the token of one login.
+/// Caches the token of one login.
 #[derive(Default)]
 pub(super) struct Pass {
-    /// Logins that have ended.
+    /// Number of completed logins.
     ended: AtomicU64,
     held: Mutex<Held>,
 }
@@ -41,12 +41,12 @@ struct Held {
 struct Kept {
     token: Secret,
     since: TimeMs,
-    /// From then on another one is asked for.
+    /// When the token is due for renewal.
     until: TimeMs,
 }
 
 impl Pass {
-    /// The token, by `login` if there is none that is good.
+    /// Returns the cached token, or runs `login` if there is no valid one.
     pub async fn token(
         &self,
         now: TimeMs,
@@ -69,7 +69,8 @@ impl Pass {
         held.keep(now, outcome)
     }
 
-    /// Drops a token that was refused, and says whether another one may do better: not if this one is new.
+    /// Drops a token that was refused. Returns whether a retry with another may succeed, which is not the case if this
+    /// one is new.
     pub async fn drop_refused(&self, refused: &Secret, now: TimeMs) -> bool {
         let mut held = self.held.lock().await;
         match &held.token {
@@ -87,7 +88,7 @@ impl Held {
     fn keep(&mut self, now: TimeMs, outcome: Result<Granted, Pushed>) -> Result<Secret, Pushed> {
         match outcome {
             Ok(Granted { token, lasts }) => {
-                // One that lasts for less is renewed after half of it.
+                // A short-lived token is renewed after half its lifetime.
                 let good = lasts.saturating_sub(RENEWED_BEFORE).max(lasts / 2);
                 let until = TimeMs(now.0.saturating_add(u64::try_from(good.as_millis()).unwrap_or(u64::MAX)));
                 *self = Held { token: Some(Kept { token: token.clone(), since: now, until }), failed: None };

@@ -1,15 +1,15 @@
-//! A notice as phones take it: Apple and Google allow 4 KiB.
+//! Notification payloads for phones, within the 4 KiB that Apple and Google allow.
 
 use serde_json::{Value, json};
 
 use super::Notice;
 
-/// What a notice may have at Apple and at Google, all of it.
+/// Apple's and Google's limit on the whole payload.
 const PAYLOAD_BYTES_MAX: usize = 4096;
-/// Says that something was left out.
+/// Marks truncated text.
 const CUT: &str = "…";
 
-/// What the app on the phone is told beside what it shows: texts, as Google wants them.
+/// The data passed to the app along with the visible text. All values are strings, as Google requires.
 pub(super) fn data(notice: &Notice) -> Value {
     json!({
         "conversation": notice.conversation.to_string(),
@@ -24,7 +24,7 @@ pub(super) fn is_shown(notice: &Notice) -> bool {
     !(notice.title.is_empty() && notice.body.is_empty())
 }
 
-/// The payload that `build` makes of title and body, which are cut until it fits.
+/// Builds the payload with `build`, truncating the body and then the title until it fits.
 pub(super) fn fitting(notice: &Notice, build: impl Fn(&str, &str) -> Value) -> Vec<u8> {
     let (mut title, mut body) = (notice.title.clone(), notice.body.clone());
     loop {
@@ -32,7 +32,7 @@ pub(super) fn fitting(notice: &Notice, build: impl Fn(&str, &str) -> Value) -> V
         let Some(over) = bytes.len().checked_sub(PAYLOAD_BYTES_MAX).filter(|over| *over > 0) else {
             return bytes;
         };
-        // A byte of a text is at least one in JSON.
+        // Each byte of text takes at least one byte of JSON, so removing `over` bytes is enough.
         let text = if body.len() > CUT.len() { &mut body } else { &mut title };
         if text.is_empty() {
             return bytes;

@@ -1,4 +1,5 @@
-//! Who is woken by a message, whether now, and what is said. Pure: what is known comes as arguments, the time too.
+//! The notification policy: who is notified of a message, when, and with what text. It is pure, with all inputs passed
+//! in, including time.
 
 use logstore::RecordKind;
 use logstore::id::SeqId;
@@ -7,70 +8,70 @@ use sequencer::state::{News, SignalBody};
 use crate::tail::Standing;
 use crate::{Extras, extras};
 
-/// How a member stands to a message, as far as only the log says it.
+/// A member's relation to a message, as far as the log determines it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Member {
-    /// He has sent it himself.
+    /// The member sent it.
     pub is_sender: bool,
-    /// It is in one of his intervals, he has not hidden or cleared it, and he is a member still.
+    /// It is within one of their membership intervals, they have not hidden or cleared it, and they are still a member.
     pub sees: bool,
-    /// The conversation makes no noise for him now.
+    /// They have currently muted the conversation.
     pub is_muted: bool,
-    /// The message calls him by his name.
+    /// The message mentions them by name.
     pub is_named: bool,
-    /// The group is so large that its messages concern nobody in particular.
+    /// The group is so large that only mentions cause notifications.
     pub in_large_group: bool,
 }
 
-/// What is known of a user when a push is due.
+/// A user's state when a notification is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Moment {
     /// The newest message.
     pub seq: SeqId,
-    /// What he has received or read, on whatever device.
+    /// How far they have received or read, on any device.
     pub reached: SeqId,
-    /// How present he is, on whatever node.
+    /// Their presence across all nodes.
     pub standing: Standing,
-    /// How long he has had no device, if he has none.
+    /// If they are offline, for how long.
     pub gone_ms: u64,
-    /// How old the message is.
+    /// The message's age.
     pub age_ms: u64,
-    /// Older ones wake nobody any more.
+    /// Older messages cause no notification.
     pub age_ms_max: u64,
-    /// A connection that is silent for so long is closed: until then somebody may only seem to be there.
+    /// A silent connection is closed after this long. Until then, a user may only appear to be online.
     pub silent_ms_max: u64,
 }
 
-/// What becomes of a push.
+/// The decision for a notification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// His devices are woken.
+    /// Notify the user's devices.
     Wake,
-    /// It is not known yet; again after so long.
+    /// Decide again after this many milliseconds.
     Wait(u64),
-    /// Nobody is woken.
+    /// Send nothing.
     Leave(Why),
 }
 
-/// Why nobody is woken.
+/// The reason that no notification is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Why {
-    /// It does not concern him, or not any more.
+    /// The message does not, or no longer, concern the user.
     NotHis,
-    /// He has it on another device.
+    /// They already have it on another device.
     Reached,
-    /// He looks at one of his devices.
+    /// They are active on one of their devices.
     Present,
-    /// It took too long.
+    /// The message is too old.
     Old,
-    /// It was removed meanwhile.
+    /// The message has been removed.
     Removed,
-    /// He has no device that can be woken.
+    /// They have no device registered for notifications.
     NoDevice,
 }
 
 impl Why {
-    /// As metrics call it.
+    /// The label used in metrics.
     pub fn name(self) -> &'static str {
         match self {
             Why::NotHis => "not_his",
@@ -83,24 +84,26 @@ impl Why {
     }
 }
 
-/// What a connected device has received is in the log after five seconds at the latest; one more for the way there.
+/// A connected device's delivery receipt is in the log within five seconds. One more second allows for transit.
 const DELIVERED_WITHIN_MS: u64 = 6000;
-/// Who has lost his connection, and perhaps thousands with him, tries again within five seconds; one more for the way there.
+/// A client that lost its connection, perhaps with thousands of others, reconnects within five seconds. One more second
+/// allows for transit.
 const BACK_WITHIN_MS: u64 = 6000;
-/// For older messages nobody waits for that: there are programs that come and go all the time, and nodes too busy to say who is there.
+/// Messages older than this do not wait for a reconnect. Some programs connect and disconnect constantly, and some
+/// nodes are too busy to report presence.
 const BACK_FOR_MS: u64 = 30_000;
-/// Between two looks at somebody who seems to be there and does not say that he has the message.
+/// Interval between checks on a user who appears online but has not confirmed delivery.
 const LOOK_AGAIN_MS: u64 = 30_000;
 
-/// Whether a message is one to wake a member for. Who is called by name is woken though he has muted the conversation, and in groups of any
+/// Whether a message warrants notifying a member. A mention by name overrides muting, and applies in groups of any
 /// size.
 pub(super) fn concerns(member: Member) -> bool {
     let is_quiet = member.is_muted || member.in_large_group;
     member.sees && !member.is_sender && (member.is_named || !is_quiet)
 }
 
-/// Whether he is woken now. Who is connected has time to say that he has the message; who only seemed to be there is woken after all; and
-/// who was there a moment ago has time to come back.
+/// Decides whether to notify now. A connected user gets time to confirm delivery, and one who just disconnected gets
+/// time to reconnect. A user who only appeared to be online is notified in the end.
 pub(super) fn judge(moment: Moment) -> Verdict {
     let Moment { seq, reached, standing, gone_ms, age_ms, age_ms_max, silent_ms_max } = moment;
     match standing {
@@ -117,8 +120,8 @@ pub(super) fn judge(moment: Moment) -> Verdict {
     }
 }
 
-/// What is said of a message: its preview, or its text; of anything else only what it is. Cut at a character within `bytes_max`; 0: nothing
-/// of it is told.
+/// The notification text for a message: its preview, its text, or just its kind. Truncated at a character boundary
+/// within `bytes_max`. If that is 0, no content is shown.
 pub(super) fn words(kind: RecordKind, body: &[u8], bytes_max: usize) -> String {
     let preview = Extras::of(kind, body).preview;
     let (_, content) = extras::split(kind, body);
@@ -135,7 +138,7 @@ pub(super) fn words(kind: RecordKind, body: &[u8], bytes_max: usize) -> String {
     }
 }
 
-/// What is said of a signal: the words that came with it, but not what an application calls its own.
+/// The notification text for a signal: its accompanying text, but never the content of an application's custom signal.
 pub(super) fn words_of_signal(signal: Option<SignalBody>, bytes_max: usize) -> String {
     let Some(SignalBody { news, text, .. }) = signal else { return "New request".into() };
     match news {
@@ -149,7 +152,7 @@ pub(super) fn words_of_signal(signal: Option<SignalBody>, bytes_max: usize) -> S
     }
 }
 
-/// As much of a text as fits, with a sign that there is more.
+/// Truncates text to `bytes_max`, marking the cut with an ellipsis.
 pub(super) fn cut(text: &str, bytes_max: usize) -> String {
     if text.len() <= bytes_max {
         return text.to_owned();

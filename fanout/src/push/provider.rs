@@ -1,37 +1,38 @@
-//! The seam between who is pushed what and when, and how a push reaches a phone.
+//! The provider interface. It separates the choice of what to send, to whom and when, from how a notification reaches a
+//! phone.
 
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use logstore::id::{ConversationId, SeqId, UserId};
 
-/// Where a device wants to be woken: which configured provider, and what that one calls the device.
+/// A device's push address: a configured provider, and that provider's token for the device.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct PushTarget {
     /// The provider's name in the configuration.
     pub provider: String,
-    /// What the provider calls the device. Said by a client: nothing is known of its form.
+    /// The provider's token for the device. It comes from a client, so its format is unchecked.
     pub token: String,
 }
 
-/// One push to one device.
+/// One push notification for one device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notice {
-    /// Where to.
+    /// The destination.
     pub target: PushTarget,
-    /// Whose device it is.
+    /// The device's owner.
     pub user: UserId,
-    /// Newer notices with this id take the place of older ones on the phone: one a conversation.
+    /// On the phone, a newer notification replaces older ones with this id. There is one id per conversation.
     pub collapse_id: String,
-    /// What the phone shows first; empty together with `body`: only the badge changes.
+    /// The title. If it and `body` are empty, only the badge changes.
     pub title: String,
-    /// What it shows below.
+    /// The text below the title.
     pub body: String,
-    /// Unread over all conversations.
+    /// The unread count across all conversations.
     pub badge: u32,
-    /// Where the message is.
+    /// The message's conversation.
     pub conversation: ConversationId,
-    /// Its position there.
+    /// The message's seq_id.
     pub seq: SeqId,
     /// Whether it mentions the user.
     pub is_mention: bool,
@@ -39,32 +40,33 @@ pub struct Notice {
     pub keep_secs: u32,
 }
 
-/// What a provider said.
+/// The outcome of a request to a provider.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Pushed {
-    /// It is on its way.
+    /// The provider accepted it.
     Accepted,
-    /// The device is gone: drop the token.
+    /// The device is no longer registered, so its token must be dropped.
     Unregistered,
-    /// Not now; again after this long.
+    /// A temporary failure. Retry after the delay.
     Later {
-        /// As the provider said, or what is usual there.
+        /// The provider's delay, or a default.
         after: Duration,
     },
-    /// Never, whatever is tried: counted, logged, dropped.
+    /// A permanent failure. The notification is counted, logged and dropped.
     Refused {
-        /// In words, for operators.
+        /// A description for operators.
         reason: String,
     },
 }
 
-/// A way to wake phones.
+/// A push notification provider.
 pub trait Provider: Send + Sync {
-    /// Passes one notice on. Ends within a bounded time, whatever the other side does. A notice may be passed on twice: the phone
-    /// shows it once, by its `collapse_id`.
+    /// Sends one notification. Must finish in bounded time, whatever the remote server does. A notification may be sent
+    /// twice, and the phone shows it once thanks to its `collapse_id`.
     fn push<'a>(&'a self, notice: &'a Notice) -> BoxFuture<'a, Pushed>;
 
-    /// Whether a notice without title and body changes the number on the app's icon and is noticed by nobody. Others are given none.
+    /// Whether a notification without title and body silently updates the app's badge. If not, the provider is never
+    /// sent one.
     fn changes_badge(&self) -> bool {
         false
     }

@@ -1,7 +1,7 @@
-//! Addresses that users may have this server ask: those that everybody reaches.
+//! Protection against server-side request forgery: user-supplied URLs may reach only public addresses.
 //!
-//! What always holds: a name is looked up whenever somebody connects, and only its public addresses are connected to, whatever it stood for when
-//! it was given. So nobody asks, through this server, what only this server reaches.
+//! Invariant: a host name is resolved on every connect, and only its public addresses are used, whatever it resolved to
+//! when the URL was set. Users therefore cannot use this server to reach its private network.
 
 use std::error::Error;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use reqwest::Url;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 
-/// Finds public addresses, and no others.
+/// A DNS resolver that returns only public addresses.
 pub(super) struct PublicOnly;
 
 impl Resolve for PublicOnly {
@@ -24,7 +24,7 @@ async fn look_up(name: Name) -> Result<Addrs, Box<dyn Error + Send + Sync>> {
     if public.is_empty() { Err("it has no public address".into()) } else { Ok(Box::new(public.into_iter())) }
 }
 
-/// Whether a user may name this one. What a name stands for is seen when it is looked up.
+/// Checks that a user may supply this URL. Host names are checked later, when they are resolved.
 pub(super) fn check(url: &Url) -> Result<(), String> {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let is_near = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| !is_public(address));
@@ -45,7 +45,7 @@ fn is_public(address: IpAddr) -> bool {
 fn is_public_v4(address: Ipv4Addr) -> bool {
     let is_near = address.is_private() || address.is_loopback() || address.is_link_local();
     let [first, second, third, _] = address.octets();
-    // This network; between providers and their customers; protocols; measurements; many at once, and what is reserved.
+    // "This network", carrier-grade NAT, protocol assignments, benchmarking, and multicast and reserved ranges.
     let is_special = matches!(
         (first, second, third),
         (0, _, _) | (100, 64..=127, _) | (192, 0, 0) | (192, 88, 99) | (198, 18..=19, _) | (224..=255, _, _)
@@ -53,7 +53,8 @@ fn is_public_v4(address: Ipv4Addr) -> bool {
     !is_near && !is_special && !address.is_documentation()
 }
 
-/// Of what is given out to networks all but what holds an address of version 4, and what is for protocols and examples.
+/// Accepts global unicast addresses, except those that embed an IPv4 address or are reserved for protocols and
+/// documentation.
 fn is_public_v6(address: Ipv6Addr) -> bool {
     let [first, second, ..] = address.segments();
     let is_special = match first {

@@ -1,7 +1,10 @@
-//! What of one shard waits to be pushed. Pure: the time comes as an argument.
+//! One shard's queue of pending notifications. It is pure, with time passed in.
 //!
-//! What always holds: a user has one place here a conversation, in which newer messages take the place of older ones; of one place only one
-//! push is under way; [`Queue::floor`] never passes the first message of a place that is not done with.
+//! Invariants:
+//!
+//! - There is one entry (a "place") per user and conversation, in which newer messages replace older ones.
+//! - Each place has at most one notification in flight.
+//! - [`Queue::floor`] never passes the first message of an unfinished place.
 
 use std::collections::BTreeSet;
 
@@ -10,33 +13,33 @@ use logstore::id::{ConversationId, LogIndex, SeqId, TimeMs, UserId};
 
 use super::PushTarget;
 
-/// After a push the next one of the same place waits so long: who writes ten lines wakes twice.
+/// Minimum interval between notifications for one place, so that ten quick messages cause two notifications.
 pub(super) const QUIET_MS: u64 = 3000;
 
-/// Who is to be woken, and where.
+/// The key of a queue entry: a user and a conversation.
 pub(super) type Place = (UserId, ConversationId);
 
-/// Messages that somebody is to be woken for.
+/// A pending notification, covering one or more messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Call {
-    /// Who, and where.
+    /// The user and conversation.
     pub place: Place,
-    /// The newest.
+    /// The newest message.
     pub seq: SeqId,
-    /// The oldest.
+    /// The oldest message.
     pub oldest: SeqId,
     /// When the newest was stored.
     pub time: TimeMs,
-    /// The entry of the oldest.
+    /// The log entry of the oldest message.
     pub first: LogIndex,
-    /// Devices that were woken for the newest already.
+    /// Devices already notified of the newest message.
     pub told: Vec<PushTarget>,
-    /// How often it was tried in vain.
+    /// Number of failed attempts.
     pub tries: u32,
 }
 
 impl Call {
-    /// Both in one, `newer` being of later messages.
+    /// Merges two calls. `newer` covers the later messages.
     fn with(self, newer: Call) -> Call {
         Call { first: self.first.min(newer.first), oldest: self.oldest.min(newer.oldest), ..newer }
     }
@@ -45,10 +48,10 @@ impl Call {
 #[derive(Debug, Default)]
 struct Waiting {
     next: Option<Call>,
-    /// The first entry of what is under way.
+    /// The first log entry of the call in flight.
     flying: Option<LogIndex>,
     due: TimeMs,
-    /// Nobody is woken yet because of who is there: the next message is reason to look again.
+    /// The call was deferred because of the user's presence, so a new message makes it due again.
     is_open: bool,
 }
 
@@ -59,17 +62,17 @@ impl Waiting {
     }
 }
 
-/// All places that wait.
+/// The pending places of one shard.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     places: HashMap<Place, Waiting>,
-    /// Of places without anything under way.
+    /// Due times of the places that have nothing in flight.
     due: BTreeSet<(TimeMs, Place)>,
     firsts: BTreeSet<(LogIndex, Place)>,
 }
 
 impl Queue {
-    /// Adds messages that are newer than those of the same place here.
+    /// Adds a call, whose messages must be newer than those queued for the same place.
     pub fn add(&mut self, call: Call, now: TimeMs) {
         self.change(call.place, |waiting, is_new| {
             waiting.due = if is_new || waiting.is_open { now } else { waiting.due };
@@ -81,7 +84,7 @@ impl Queue {
         });
     }
 
-    /// The next one that is due; it is under way then.
+    /// Takes the next due call and marks it as in flight.
     pub fn take(&mut self, now: TimeMs) -> Option<Call> {
         while let Some(&(due, place)) = self.due.first().filter(|(due, _)| *due <= now) {
             debug_assert!(self.places[&place].due == due, "places are found by when they are due");
@@ -98,7 +101,7 @@ impl Queue {
         None
     }
 
-    /// What was under way is done with.
+    /// Completes the call in flight.
     pub fn done(&mut self, place: Place, now: TimeMs) {
         self.change(place, |waiting, _| {
             waiting.flying = None;
@@ -106,12 +109,12 @@ impl Queue {
         });
     }
 
-    /// What was under way is to be tried again.
+    /// Requeues the call in flight for a retry at `at`.
     pub fn again(&mut self, call: Call, at: TimeMs) {
         self.take_back(call, at, false);
     }
 
-    /// What was under way is to be judged again: then, or as soon as there is news.
+    /// Requeues the call in flight for a new decision at `at`, or as soon as another message arrives.
     pub fn look_again(&mut self, call: Call, at: TimeMs) {
         self.take_back(call, at, true);
     }
@@ -126,22 +129,22 @@ impl Queue {
         });
     }
 
-    /// When the next one is due.
+    /// When the next place is due.
     pub fn next_due(&self) -> Option<TimeMs> {
         self.due.first().map(|(due, _)| *due)
     }
 
-    /// Places, those that are only quiet included.
+    /// Number of places, including those that are only in their quiet period.
     pub fn len(&self) -> usize {
         self.places.len()
     }
 
-    /// Everything up to here is done with, if the log was read up to `read`.
+    /// The log index up to which everything is finished, given that the log has been read up to `read`.
     pub fn floor(&self, read: LogIndex) -> LogIndex {
         self.firsts.first().map_or(read, |(first, _)| LogIndex(first.0.saturating_sub(1)).min(read))
     }
 
-    /// Changes a place, and keeps what it is found by. One that holds nothing and has been quiet is gone.
+    /// Modifies a place and updates the indexes. An empty place is removed once its quiet period is over.
     fn change(&mut self, place: Place, change: impl FnOnce(&mut Waiting, bool)) {
         let is_new = !self.places.contains_key(&place);
         let waiting = self.places.entry(place).or_default();

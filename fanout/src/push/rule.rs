@@ -1,23 +1,25 @@
-//! What answers mean, as the configuration says: `"404"` is a status, `"code=20301"` what a field of the answer's JSON holds, and
-//! `"data.0.error=7"` one further inside, and `"data.0=*"` that there is one.
+//! Configurable rules that classify a provider's responses.
+//!
+//! `"404"` matches a status, `"code=20301"` a field of the JSON body, and `"data.0.error=7"` a nested field.
+//! `"data.0=*"` matches if the field exists.
 
 use serde_json::Value;
 
 use super::answer::Answer;
 
-/// Stands for whatever a field holds.
+/// Wildcard that matches any value.
 const ANYTHING: &str = "*";
 
-/// Holds for some answers.
+/// A condition on a response.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Rule {
-    /// Those with this status.
+    /// The response has this status.
     Status(u16),
-    /// Those whose field is this, as text.
+    /// The field at this path has this value, compared as text.
     Field(String, String),
 }
 
-/// The rules of one meaning.
+/// The rules for one outcome.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Rules(Vec<Rule>);
 
@@ -30,12 +32,12 @@ impl Rules {
         self.0.is_empty()
     }
 
-    /// Whether any looks into answers, not only at their status.
+    /// Whether any rule inspects the body.
     pub fn need_json(&self) -> bool {
         self.0.iter().any(|rule| matches!(rule, Rule::Field(..)))
     }
 
-    /// Whether one of them holds.
+    /// Whether any rule matches.
     pub fn hold(&self, answer: &Answer, json: &Value) -> bool {
         self.0.iter().any(|rule| match rule {
             Rule::Status(status) => answer.status.as_u16() == *status,
@@ -53,7 +55,7 @@ fn read(text: &str) -> Result<Rule, String> {
     }
 }
 
-/// What is at `a.0.b`.
+/// Looks up a dotted path such as `a.0.b`.
 pub(super) fn field<'a>(json: &'a Value, path: &str) -> Option<&'a Value> {
     path.split('.').try_fold(json, |inside, step| match inside {
         Value::Array(items) => items.get(step.parse::<usize>().ok()?),

@@ -1,6 +1,7 @@
-//! From settings to what they mean: every error names the setting that it is about.
+//! Parsing and validation of provider settings. Every error names its configuration key.
 //!
-//! What always holds: secrets come from files that nobody but their owner can read, and never show in `Debug`, errors or logs.
+//! Invariant: secrets come from files that only their owner can read, and never appear in `Debug` output, errors or
+//! logs.
 
 use std::fmt;
 use std::fs::File;
@@ -14,17 +15,17 @@ use reqwest::Url;
 /// Keys and service accounts have a few kilobytes.
 const SECRET_BYTES_MAX: u64 = 64 << 10;
 
-/// Why a provider cannot be used as it is configured.
+/// A provider configuration error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("key {key:?}: {why}")]
 pub struct SetupError {
-    /// The setting, dotted.
+    /// The dotted configuration key.
     pub key: String,
-    /// What is wrong with it.
+    /// The reason.
     pub why: String,
 }
 
-/// What must not be seen.
+/// A secret string, hidden from `Debug` output.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Arc<str>);
 
@@ -33,7 +34,7 @@ impl Secret {
         Secret(text.into())
     }
 
-    /// The text itself, for where it has to go.
+    /// The secret's text, for use in requests.
     pub fn reveal(&self) -> &str {
         &self.0
     }
@@ -56,7 +57,7 @@ impl Settings {
         Settings { path: format!("push.providers.{provider}") }
     }
 
-    /// A table inside.
+    /// The settings of a nested table.
     pub fn table(&self, name: &str) -> Settings {
         Settings { path: format!("{}.{name}", self.path) }
     }
@@ -65,12 +66,12 @@ impl Settings {
         SetupError { key: format!("{}.{key}", self.path), why: why.to_string() }
     }
 
-    /// A text that has to be there.
+    /// Reads a required string.
     pub fn text<'a>(&self, key: &str, text: &'a str) -> Result<&'a str, SetupError> {
         if text.trim().is_empty() { Err(self.wrong(key, "is needed")) } else { Ok(text.trim()) }
     }
 
-    /// What a file holds that has to be there.
+    /// Reads a required secret file.
     pub fn secret(&self, key: &str, file: &Path) -> Result<Secret, SetupError> {
         if file.as_os_str().is_empty() {
             return Err(self.wrong(key, "is needed: a file that holds it"));
@@ -78,13 +79,13 @@ impl Settings {
         read_secret(file).map_err(|why| self.wrong(key, format_args!("{}: {why}", file.display())))
     }
 
-    /// An address that may be asked.
+    /// Reads and validates a required URL.
     pub fn url(&self, key: &str, text: &str) -> Result<Url, SetupError> {
         read_url(self.text(key, text)?).map_err(|why| self.wrong(key, why))
     }
 }
 
-/// What a file holds that nobody but its owner can read; else what is wrong with it.
+/// Reads a secret from a file that only its owner can read.
 pub fn read_secret(file: &Path) -> Result<Secret, String> {
     let opened = File::open(file).map_err(|error| error.to_string())?;
     let mode = opened.metadata().map_err(|error| error.to_string())?.permissions().mode() & 0o777;
@@ -100,7 +101,7 @@ pub fn read_secret(file: &Path) -> Result<Secret, String> {
     }
 }
 
-/// Secrets and messages travel to it: it speaks TLS, or is on this machine.
+/// Parses a URL that will receive secrets and messages, so it must use TLS or be on this machine.
 pub(crate) fn read_url(text: &str) -> Result<Url, String> {
     let url =
         Url::parse(text).map_err(|error| format!("{text:?} is no address such as \"https://host/path\": {error}"))?;

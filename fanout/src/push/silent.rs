@@ -1,6 +1,7 @@
-//! Puts right the numbers on phones, without a sound, after something was read elsewhere.
+//! Silent badge updates, sent after a user reads messages on another device.
 //!
-//! What always holds: only those providers are asked that can change a number alone, at the pace of all pushes; what is told is counted anew.
+//! Invariants: only providers that support badge-only updates are used, under the same backoff as other notifications.
+//! The badge is recounted before it is sent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,10 +17,10 @@ use super::worker::{LOOK, Pushes};
 use super::{Notice, PushTarget, pace};
 use crate::Fault;
 
-/// Users whose phones are told at once.
+/// Maximum number of users updated concurrently.
 const FLYING: usize = 16;
 
-/// As long as the node has shards.
+/// Sends badge updates until all shards have stopped.
 pub(super) async fn run(pushes: Arc<Pushes>) {
     let (mut look, mut flying) = (tokio::time::interval(LOOK), FuturesUnordered::new());
     while !pushes.deciding.sequencer.shards().iter().all(|shard| shard.is_stopped()) {
@@ -51,7 +52,8 @@ impl Pushes {
         }
     }
 
-    /// Tells a user's phones how much is unread, if they show something else. Gives when to try again if some could not be told.
+    /// Sends the unread count to a user's phones, if it differs from what they show. Returns a retry delay if some
+    /// could not be updated.
     async fn tell_number(&self, reader: &Reader) -> Result<Option<Duration>, Fault> {
         let (services, user) = (&self.deciding.services, reader.user);
         let mut tokens = services.devices.list(user).await?;
@@ -70,7 +72,7 @@ impl Pushes {
     }
 }
 
-/// Says only how much is unread.
+/// Builds a badge-only notification.
 fn number(user: UserId, Token { provider, token }: Token, badge: u32) -> Notice {
     Notice {
         target: PushTarget { provider, token },

@@ -1,6 +1,7 @@
-//! Texts with places for values: `{"to": "${token}", "badge": ${badge}}`.
+//! Text templates with placeholders, such as `{"to": "${token}", "badge": ${badge}}`.
 //!
-//! What always holds: a value is escaped for where it stands. None can end the text, header or part of an address that it is in.
+//! Invariant: each value is escaped for its context, so it cannot break out of the string, header or URL component that
+//! contains it.
 
 use std::borrow::Cow;
 
@@ -8,7 +9,7 @@ use logstore::id::TimeMs;
 
 use super::Notice;
 
-/// What may stand in a place.
+/// A placeholder's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Name {
     AccessToken,
@@ -31,7 +32,7 @@ pub(super) enum Name {
     User,
 }
 
-/// Each with how it is written.
+/// Each placeholder with its spelling.
 const NAMES: [(&str, Name); 18] = [
     ("access_token", Name::AccessToken),
     ("badge", Name::Badge),
@@ -53,20 +54,20 @@ const NAMES: [(&str, Name); 18] = [
     ("user", Name::User),
 ];
 
-/// Where a text stands.
+/// The context of a template, which determines escaping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
-    /// In an address or a form.
+    /// A URL or a form.
     Url,
-    /// In a header.
+    /// A header value.
     Header,
-    /// In a text of JSON.
+    /// A JSON string.
     Json,
-    /// Nowhere that anything has a meaning.
+    /// Input to a digest. Nothing is escaped.
     Digest,
 }
 
-/// What the places are filled with. A login has no notice.
+/// The values for placeholders. A login request has no notification.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Values<'a> {
     pub notice: Option<&'a Notice>,
@@ -77,19 +78,19 @@ pub(super) struct Values<'a> {
     pub json: &'a str,
 }
 
-/// A text with places.
+/// A parsed template.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Template(Vec<Part>);
 
 #[derive(Clone, Debug, PartialEq)]
 enum Part {
     Text(String),
-    /// With the most letters that are shown of it.
+    /// A placeholder, with the maximum number of characters to insert.
     Value(Name, usize),
 }
 
 impl Template {
-    /// Reads `${NAME}` and `${NAME:LETTERS}`.
+    /// Parses `${NAME}` and `${NAME:LETTERS}`, where `LETTERS` is a maximum length.
     pub fn read(text: &str) -> Result<Template, String> {
         let (mut parts, mut rest) = (Vec::new(), text);
         while let Some((before, after)) = rest.split_once("${") {
@@ -102,7 +103,7 @@ impl Template {
         Ok(Template(parts))
     }
 
-    /// The text before the first place.
+    /// The literal text before the first placeholder.
     pub fn beginning(&self) -> &str {
         match self.0.first() {
             Some(Part::Text(text)) => text,
@@ -110,7 +111,7 @@ impl Template {
         }
     }
 
-    /// The text with its places filled.
+    /// Renders the template.
     pub fn fill(&self, values: &Values<'_>, place: Place) -> String {
         let filled = self.0.iter().map(|part| match part {
             Part::Text(text) => Cow::Borrowed(text.as_str()),
@@ -168,13 +169,13 @@ fn of_notice(notice: &Notice, name: Name) -> Cow<'_, str> {
     }
 }
 
-/// Names one message for one device, the same when it is tried again: 32 hexadecimal digits.
+/// An id for one message and device, stable across retries: 32 hexadecimal digits.
 fn notice_id(notice: &Notice) -> String {
     let named = format!("{}\n{}\n{}", notice.conversation, notice.seq, notice.target.token);
     blake3::hash(named.as_bytes()).to_hex()[..32].into()
 }
 
-/// The collapse id where it has to be a number: above 0, and in 31 bits.
+/// The collapse id for providers that need a number: positive and within 31 bits.
 fn notify_id(notice: &Notice) -> u32 {
     let hash = blake3::hash(notice.collapse_id.as_bytes());
     let [a, b, c, d, ..] = *hash.as_bytes();
@@ -190,13 +191,13 @@ fn escape(value: &str, place: Place) -> String {
     }
 }
 
-/// A text as it stands between the quotes of JSON.
+/// Escapes text for use inside a JSON string.
 pub(super) fn in_json(text: &str) -> String {
     let quoted = serde_json::Value::from(text).to_string();
     quoted[1..quoted.len() - 1].into()
 }
 
-/// Everything but letters, digits and `-._~` by its bytes.
+/// Percent-encodes everything except letters, digits and `-._~`.
 pub(super) fn percent(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for byte in text.bytes() {

@@ -1,4 +1,4 @@
-//! Servers on this machine that speak as providers do, over TLS, and what tests push to them.
+//! Test helpers: local mock providers over TLS, and sample notifications.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -30,15 +30,15 @@ use tokio_rustls::server::TlsStream;
 
 use super::{Bounds, Notice, PushTarget};
 
-/// What a test's clock begins with.
+/// The initial time of a test's clock.
 pub(super) const BEGINNING: TimeMs = TimeMs(1_765_432_100_000);
 
-/// A request as it came.
+/// A recorded request.
 #[derive(Clone, Debug)]
 pub(crate) struct Asked {
     pub version: Version,
     pub method: Method,
-    /// With its query.
+    /// The path, including the query.
     pub path: String,
     pub headers: HeaderMap,
     pub body: Bytes,
@@ -63,20 +63,20 @@ impl Asked {
     }
 }
 
-/// What a server does with a request.
+/// A mock server's reaction to a request.
 #[derive(Clone, Debug)]
 pub(crate) enum Say {
-    /// Answers: a status, a header, a body.
+    /// Responds with this status, header and body.
     This(u16, (&'static str, &'static str), String),
     /// Never answers.
     Nothing,
-    /// Answers with a body that has no end.
+    /// Responds with an endless body.
     Endless(u16),
     /// Answers with a body that stops in the middle.
     Stuck(u16),
 }
 
-/// An answer without more to say about it.
+/// A plain response with a status and body.
 pub(crate) fn say(status: u16, body: impl ToString) -> Say {
     Say::This(status, ("x-fake", "yes"), body.to_string())
 }
@@ -85,14 +85,14 @@ type Answering = dyn Fn(&Asked) -> Say + Send + Sync;
 
 enum Speaks {
     Http(Box<Answering>),
-    /// The same bytes to everybody.
+    /// Responds to every connection with these bytes.
     Nonsense(&'static [u8]),
 }
 
-/// A server that remembers what it was asked.
+/// A mock server that records its requests.
 pub(crate) struct Fake {
     pub url: String,
-    /// Whose certificate to trust.
+    /// The certificate file that clients must trust.
     pub ca_file: PathBuf,
     asked: Arc<Mutex<Vec<Asked>>>,
     serving: JoinHandle<()>,
@@ -106,12 +106,12 @@ impl Drop for Fake {
 }
 
 impl Fake {
-    /// Speaks HTTP, whichever version it is asked in.
+    /// Starts a server that supports HTTP/1.1 and HTTP/2.
     pub async fn start(answer: impl Fn(&Asked) -> Say + Send + Sync + 'static) -> Fake {
         Fake::speaking(Speaks::Http(Box::new(answer))).await
     }
 
-    /// Speaks TLS and nothing else that anybody knows.
+    /// Starts a server that completes the TLS handshake and then sends garbage.
     pub async fn babbling(bytes: &'static [u8]) -> Fake {
         Fake::speaking(Speaks::Nonsense(bytes)).await
     }
@@ -151,7 +151,7 @@ async fn serve(listener: TcpListener, acceptor: TlsAcceptor, speaks: Arc<Speaks>
     while let Ok((stream, _)) = listener.accept().await {
         let (acceptor, speaks, asked) = (acceptor.clone(), speaks.clone(), asked.clone());
         tokio::spawn(async move {
-            // A client that does not trust us goes here.
+            // A client that does not trust our certificate disconnects here.
             let Ok(stream) = acceptor.accept(stream).await else { return };
             match &*speaks {
                 Speaks::Nonsense(bytes) => babble(stream, bytes).await,
@@ -193,7 +193,7 @@ async fn answer(
     Ok(Response::builder().status(status).header(header.0, header.1).body(body).unwrap())
 }
 
-/// A clock that is set by hand.
+/// A manually advanced clock.
 pub(crate) struct Hand(AtomicU64);
 
 impl Hand {
@@ -212,7 +212,7 @@ impl Clock for Hand {
     }
 }
 
-/// Enough for whoever answers.
+/// Bounds generous enough for any mock that responds.
 pub(super) const BOUNDS: Bounds =
     Bounds { requests: 64, within: Duration::from_secs(20), request_bytes: 64 << 10, answer_bytes: 16 << 10 };
 
@@ -223,17 +223,17 @@ pub(super) fn secret_file(text: &str) -> tempfile::TempPath {
     file.into_temp_path()
 }
 
-/// An authority of nobody, for settings that are only read.
+/// A throwaway CA file, for settings that are only parsed.
 pub(super) fn authority() -> tempfile::TempPath {
     secret_file(&rcgen::generate_simple_self_signed(["nobody".to_owned()]).unwrap().cert.pem())
 }
 
-/// A path as options have it.
+/// Converts a path to the type that options use.
 pub(super) fn path(file: &Path) -> PathBuf {
     file.to_path_buf()
 }
 
-/// Something that was said, to a device with this token.
+/// A sample notification for the device with this token.
 pub(super) fn notice(token: &str) -> Notice {
     Notice {
         target: PushTarget { provider: "phone".into(), token: token.into() },

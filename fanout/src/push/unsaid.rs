@@ -1,23 +1,23 @@
-//! Why a provider refuses is logged, and its words may repeat what it was told.
+//! Redacts message text, tokens and secrets from provider errors before they are logged.
 //!
-//! What always holds: no reason has a part of a message, a token or a secret in it that is long enough to mean something.
+//! Invariant: no error reason contains a meaningful fragment of a message, token or secret.
 
 use super::template::in_json;
 use super::{Notice, Pushed};
 
-/// So many letters in a row that were said before are no accident.
+/// A match of this many consecutive characters is not a coincidence.
 const RUN_LETTERS: usize = 8;
-/// A text that is shorter is left: it would be found in any word.
+/// Shorter texts are not redacted, because they would match ordinary words.
 const SHORTEST_LETTERS: usize = 3;
-/// Stands for what is not shown.
+/// Replaces redacted text.
 const UNSAID: char = '…';
 
-/// The same, its reason without what it repeats of a notice.
+/// Redacts a notification's token, title and body from a refusal's reason.
 pub(super) fn unsaid_of(notice: &Notice, pushed: Pushed) -> Pushed {
     unsaid(&[&notice.target.token, &notice.title, &notice.body], pushed)
 }
 
-/// The same, its reason without what it repeats of these.
+/// Redacts the texts in `said` from a refusal's reason.
 pub(super) fn unsaid(said: &[&str], pushed: Pushed) -> Pushed {
     match pushed {
         Pushed::Refused { reason } => Pushed::Refused { reason: without(said, &reason) },
@@ -29,7 +29,7 @@ fn without(said: &[&str], text: &str) -> String {
     let letters: Vec<char> = text.chars().collect();
     let mut is_repeated = vec![false; letters.len()];
     for said in said {
-        // Answers are JSON more often than not, and so is what they repeat.
+        // Responses are usually JSON, so also match the JSON-escaped form.
         let quoted = in_json(said);
         let run = said.chars().count().min(RUN_LETTERS);
         for (at, letters) in letters.windows(run.max(1)).enumerate().filter(|_| run >= SHORTEST_LETTERS) {

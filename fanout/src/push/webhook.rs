@@ -1,6 +1,7 @@
-//! Signed requests to a server of one's own: for notices, and for whatever else it is told.
+//! Signed HTTP requests to an operator's or user's own server, for push notifications, webhooks and the pre-send hook.
 //!
-//! As [Standard Webhooks](https://www.standardwebhooks.com) has it, so that receivers find a library in most languages:
+//! The signatures follow [Standard Webhooks](https://www.standardwebhooks.com), so receivers can use a library in most
+//! languages:
 //!
 //! ```text
 //! webhook-id: skein_2f9a...           the same for each attempt to deliver one body
@@ -8,7 +9,7 @@
 //! webhook-signature: v1,BASE64 ...    HMAC-SHA256 over "ID.TIMESTAMP.BODY", one for each secret
 //! ```
 //!
-//! What always holds: nothing is sent unsigned, and a secret has at least 24 bytes.
+//! Invariants: every request is signed, and every secret has at least 24 bytes.
 
 use std::sync::Arc;
 
@@ -31,11 +32,11 @@ use super::setup::{Settings, SetupError, read_url};
 use super::unsaid::unsaid;
 use super::{Notice, Provider, Pushed};
 
-/// What a secret may begin with, as libraries print them.
+/// The optional prefix of a secret, as libraries print it.
 const SECRET_PREFIX: &str = "whsec_";
-/// Those of [Standard Webhooks](https://www.standardwebhooks.com).
+/// The minimum set by [Standard Webhooks](https://www.standardwebhooks.com).
 const SECRET_BYTES_MIN: usize = 24;
-/// A signature is good for so long before and after its time.
+/// A signature is valid for this long before and after its timestamp.
 const TOLERANCE_MS: u64 = 5 * 60 * 1000;
 
 /// The headers of a signed request.
@@ -49,13 +50,14 @@ pub struct Signature {
     pub signatures: String,
 }
 
-/// The secrets that both sides know.
+/// The shared signing secrets.
 #[derive(Clone)]
 pub struct Secrets(Vec<hmac::Key>);
 
 impl Secrets {
-    /// Reads one a line, or with commas between, in base64, with or without `whsec_`. All of them sign: to change one, put the new one
-    /// behind the old, tell the receiver, take the old one out.
+    /// Parses base64 secrets, one per line or separated by commas, each with or without `whsec_`.
+    ///
+    /// Every secret signs each request. To rotate, append the new secret, update the receiver, then remove the old one.
     pub fn read(text: &str) -> Result<Secrets, String> {
         let secrets = text.split(|letter: char| letter.is_whitespace() || letter == ',').filter(|one| !one.is_empty());
         let keys: Vec<_> = secrets.map(read_secret).collect::<Result<_, _>>()?;
@@ -71,8 +73,8 @@ impl Secrets {
         Signature { signatures: signatures.collect::<Vec<_>>().join(" "), id, timestamp }
     }
 
-    /// Whether a request was signed by somebody who knows one of the secrets, within five minutes of `now`. Takes the same time
-    /// wherever a wrong signature differs.
+    /// Whether a request was signed with one of the secrets, within five minutes of `now`. Signatures are compared in
+    /// constant time.
     pub fn have_signed(&self, signature: &Signature, body: &[u8], now: TimeMs) -> bool {
         let at = signature.timestamp.parse::<u64>().ok().and_then(|seconds| seconds.checked_mul(1000));
         let is_of_now = at.is_some_and(|at| at.abs_diff(now.0) <= TOLERANCE_MS);
@@ -96,7 +98,7 @@ fn signed(id: &str, timestamp: &str, body: &[u8]) -> Vec<u8> {
     [id.as_bytes(), b".", timestamp.as_bytes(), b".", body].concat()
 }
 
-/// A server that is told things by signed requests.
+/// A client for a server that receives signed requests.
 pub struct Webhook {
     url: Url,
     secrets: Secrets,
@@ -104,12 +106,12 @@ pub struct Webhook {
 }
 
 impl Webhook {
-    /// Asks this address through `caller`, which should ask no other: see [`Caller::another`].
+    /// Creates a client for `url`. `caller` should not be used for any other server: see [`Caller::another`].
     pub fn new(url: &str, secrets: &str, caller: Caller) -> Result<Webhook, String> {
         Ok(Webhook { url: read_url(url)?, secrets: Secrets::read(secrets)?, caller })
     }
 
-    /// The same for an address that a user has named. It may be none that only this server reaches, and `caller` has to see to that, too: see
+    /// Like `new`, for a user-supplied URL, which must be public. `caller` must enforce that too: see
     /// [`Caller::open_to_public`].
     pub fn of_user(url: &str, secrets: &str, caller: Caller) -> Result<Webhook, String> {
         let webhook = Webhook::new(url, secrets, caller)?;
@@ -130,8 +132,8 @@ impl Webhook {
         Ok(Webhook { url, secrets, caller: caller.map_err(|why| at.wrong("ca_file", why))? })
     }
 
-    /// Posts a body of JSON once. The same body has the same `webhook-id` whenever it is posted: who receives it twice can tell.
-    /// `Unregistered` is what status 410 says: nobody wants these any more.
+    /// Posts a JSON body once. The same body always has the same `webhook-id`, so receivers can detect duplicates.
+    /// Status 410, meaning that these requests are no longer wanted, maps to `Unregistered`.
     pub async fn post(&self, body: Bytes) -> Pushed {
         match self.answer(&body).await {
             Ok(answer) if answer.status == StatusCode::GONE => Pushed::Unregistered,
@@ -140,7 +142,7 @@ impl Webhook {
         }
     }
 
-    /// Posts a question of JSON once, and gives what is answered with a status of success.
+    /// Posts a JSON request once, and returns the response body if the status is a success.
     pub async fn ask(&self, body: Bytes) -> Result<Vec<u8>, Pushed> {
         let answer = self.answer(&body).await?;
         if answer.status.is_success() {

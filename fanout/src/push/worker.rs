@@ -1,8 +1,11 @@
-//! Pushes what one shard's log gives reason for, as long as this node leads it.
+//! The push worker. Sends the notifications that result from one shard's log, while this node leads the shard.
 //!
-//! What always holds: nothing is decided before gateways have had time to say who is connected; the log is read no further than there is room
-//! for what waits; what is noted as done with was taken by a provider, or nobody had to be woken for it. Who was woken is noted once a
-//! second, too, by member, so that another leader wakes nobody again for what he was woken for before that.
+//! Invariants:
+//!
+//! - No decision is made until gateways have had time to report who is connected.
+//! - The log is read only while the queue has room.
+//! - The stored position covers only messages whose notifications were handed to a provider or were not needed.
+//! - Notified members are also recorded once a second, so a new leader does not repeat notifications sent before that.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,32 +29,33 @@ use crate::service::Services;
 use crate::tail::{Presence, Tails};
 use crate::{Fault, Limits};
 
-/// Under which name the log notes how far pushes are.
+/// The name of the log follower that stores the push position.
 const FOLLOWER: &str = "push";
-/// How often is looked who leads, and noted how far pushes are.
+/// Interval for checking leadership and storing the position.
 pub(super) const LOOK: Duration = Duration::from_secs(1);
-/// Calls of one shard that are decided or under way.
+/// Maximum number of one shard's calls being decided or sent at once.
 const FLYING: usize = 64;
-/// Noted by one command, of 16 KiB.
+/// Number of notified members recorded per command, which makes about 16 KiB.
 const WOKEN_TOGETHER: usize = 500;
 
-/// Says how present somebody is, on whatever node.
+/// Looks up a user's presence across all nodes.
 pub trait WhoIsThere: Send + Sync {
-    /// As present as his most present device; if he has none, who may just have lost it was last seen then.
+    /// Returns the presence of the user's most active device. If they have none but may just have lost a connection,
+    /// `last_seen` is the time of that loss.
     fn presence(&self, user: UserId) -> BoxFuture<'_, Presence>;
 }
 
-/// A node alone knows all there is.
+/// On a single node, local presence is complete.
 impl WhoIsThere for Tails {
     fn presence(&self, user: UserId) -> BoxFuture<'_, Presence> {
         std::future::ready(self.presences().of(user)).boxed()
     }
 }
 
-/// How it is done.
+/// Options of the push worker.
 #[derive(Clone, Copy, Debug)]
 pub struct PushOptions {
-    /// So long after this node began to lead a shard nothing is decided: gateways say meanwhile who is connected.
+    /// How long a new leader waits before deciding anything, while gateways report who is connected.
     pub settles: Duration,
 }
 
@@ -62,7 +66,8 @@ impl Default for PushOptions {
     }
 }
 
-/// Messages wake from now on, if they did not before. Where nobody has a phone, nobody reads the log for one.
+/// Starts the push follower on every shard that has none. Until a device is registered, the log is not read for
+/// notifications.
 pub(crate) async fn begin(sequencer: &Sequencer) -> Result<(), Fault> {
     for shard in sequencer.shards().iter().filter(|shard| !has_begun(shard)) {
         follow::begin(shard, FOLLOWER, shard.applied()).await?;
@@ -74,7 +79,8 @@ fn has_begun(shard: &Shard) -> bool {
     shard.read(|state, _| state.follower(FOLLOWER).is_some())
 }
 
-/// Pushes what the shards give reason for that this node leads, now or later, until they stop. Called inside a runtime.
+/// Starts push workers for the shards that this node leads now or later. They run until the shards stop. Must be called
+/// inside a runtime.
 pub fn start(
     services: Arc<Services>,
     sequencer: &Arc<Sequencer>,
@@ -99,7 +105,7 @@ pub fn start(
     }
 }
 
-/// What the pushes of all shards share.
+/// State shared by all shards' push workers.
 pub(super) struct Pushes {
     pub(super) deciding: Deciding,
     pub(super) providers: Providers,
@@ -107,23 +113,23 @@ pub(super) struct Pushes {
     pub(super) badges: Arc<Mutex<Badges>>,
 }
 
-/// What became of a call.
+/// The outcome of a call.
 enum Flown {
-    /// All devices were, for messages up to this one.
+    /// All devices were notified, for messages up to this one.
     Woken(SeqId),
-    /// None has to be.
+    /// No notification is needed, for the given reason.
     Left(&'static str),
     Again(Call, TimeMs),
     LookAgain(Call, TimeMs),
 }
 
-/// Pushes whenever this node leads the shard.
+/// Sends notifications whenever this node leads the shard.
 async fn lead(shard: Arc<Shard>, pushes: Arc<Pushes>, options: PushOptions) {
     while !shard.is_stopped() {
         if shard.leads() && has_begun(&shard) {
-            // Ends with the shard, if that comes first.
+            // Wait for presence to settle, or until the shard stops.
             let _: Option<()> = shard.wait_for(options.settles, |_| None).await;
-            // Only now: whoever led before may have noted more meanwhile.
+            // Open the reader only now, because the previous leader may have advanced the position in the meantime.
             if let Some(reader) = LogReader::open(&shard, FOLLOWER, pushes.oldest())
                 && let Err(fault) = Leading::new(&shard, &pushes, reader).run().await
             {
@@ -134,14 +140,14 @@ async fn lead(shard: Arc<Shard>, pushes: Arc<Pushes>, options: PushOptions) {
     }
 }
 
-/// One time of leading a shard.
+/// The worker's state during one period of leadership.
 struct Leading<'a> {
     shard: &'a Arc<Shard>,
     pushes: &'a Arc<Pushes>,
     reader: LogReader,
     read: LogIndex,
     queue: Queue,
-    /// Who was woken and is not noted yet.
+    /// Notified members that have not been recorded in the log yet.
     woken: Vec<Woken>,
     flying: FuturesUnordered<BoxFuture<'a, (super::queue::Place, Flown)>>,
 }
@@ -153,7 +159,7 @@ impl<'a> Leading<'a> {
         Leading { shard, pushes, reader, read, queue, woken, flying }
     }
 
-    /// Until somebody else leads, or the shard stops.
+    /// Runs until another node leads or the shard stops.
     async fn run(&mut self) -> Result<(), Fault> {
         let mut look = tokio::time::interval(LOOK);
         let room = self.pushes.deciding.limits.push_waiting as usize;
@@ -171,7 +177,7 @@ impl<'a> Leading<'a> {
             }
         }
         self.tell(0, 0);
-        // Whoever leads next is told as long as it waits for gateways.
+        // The next leader will see this, because it first waits for gateways.
         self.note_woken().await
     }
 
@@ -226,7 +232,8 @@ impl<'a> Leading<'a> {
         self.reader.reached(self.queue.floor(self.read)).await
     }
 
-    /// One call that waits holds back the floor, but says nothing of those who were woken for what came after it.
+    /// Records the notified members. One waiting call holds back the position, which then says nothing about those
+    /// notified of later messages.
     async fn note_woken(&mut self) -> Result<(), Fault> {
         for some in std::mem::take(&mut self.woken).chunks(WOKEN_TOGETHER) {
             self.shard.execute(Command::Follow(Follow::Woken(some.to_vec()))).await?;
@@ -246,7 +253,7 @@ impl Pushes {
         self.deciding.clock.now()
     }
 
-    /// Messages from before then wake nobody.
+    /// Messages older than this time cause no notification.
     fn oldest(&self) -> TimeMs {
         let age_ms = self.deciding.limits.push_age_seconds.saturating_mul(1000);
         TimeMs(self.now().0.saturating_sub(age_ms))
@@ -266,7 +273,7 @@ impl Pushes {
             return Ok(Flown::Left(Why::Old.name()));
         }
         let tokens = self.deciding.services.devices.list(user).await?;
-        // While nobody takes anything for him, nothing else is looked at: thousands may wait.
+        // If all of the user's providers are paused, skip the other checks, since thousands of calls may be waiting.
         if let Some(until) = self.until_one_takes(&tokens, now) {
             return Ok(Flown::Again(call.clone(), until));
         }
@@ -277,14 +284,14 @@ impl Pushes {
         })
     }
 
-    /// When the first of these devices' providers is asked again, if all are left alone now.
+    /// If all these devices' providers are paused, returns when the first pause ends.
     fn until_one_takes(&self, tokens: &[PushToken], now: TimeMs) -> Option<TimeMs> {
         let pace = self.pace.lock();
         let rests: Option<Vec<TimeMs>> = tokens.iter().map(|one| pace.rests(&one.token.provider, now)).collect();
         rests?.into_iter().min()
     }
 
-    /// Tells every device that has not been told yet; those that could not be, later.
+    /// Notifies every device not yet notified, and schedules a retry for those that fail.
     async fn wake(&self, mut call: Call, notices: Vec<(Notice, TimeMs)>) -> Flown {
         if let Some((notice, _)) = notices.iter().find(|(one, _)| self.providers.change_badge(&one.target.provider)) {
             self.badges.lock().show(notice.user, notice.badge, None);
@@ -295,7 +302,7 @@ impl Pushes {
         }
     }
 
-    /// Notes which devices need no other push; if some do, gives when.
+    /// Sends notifications and adds the devices that need no retry to `told`. Returns the retry delay if any do.
     pub(super) async fn hand_over_all(
         &self,
         notices: Vec<(Notice, TimeMs)>,
@@ -349,7 +356,7 @@ impl Pushes {
         pushed
     }
 
-    /// The device is gone, unless it was registered anew meanwhile.
+    /// Drops a device's token, unless it has been registered again in the meantime.
     async fn drop_token(&self, notice: &Notice, since: TimeMs) {
         let token = Token { provider: notice.target.provider.clone(), token: notice.target.token.clone() };
         let which = TokenOf::Gone { token, upto: since };

@@ -19,33 +19,34 @@ mod external;
 /// A session that can be refreshed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionGrant {
-    /// Whose.
+    /// The user.
     pub user: UserId,
     /// The account's name.
     pub name: String,
-    /// Its number.
+    /// The session's id.
     pub session: u64,
-    /// Presented once to refresh.
+    /// The single-use refresh secret.
     pub secret: [u8; 32],
     /// When it ends unless refreshed.
     pub expires: TimeMs,
 }
 
-/// An account as its home knows it.
+/// An account, as stored on its home shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Named {
-    /// Whose.
+    /// The user.
     pub user: UserId,
     /// The account's name.
     pub name: String,
-    /// How often everybody was signed out of it at once: until the next time tokens without a session are good.
+    /// How many times the account has been signed out everywhere. Tokens without a session are valid until this
+    /// changes.
     pub sign_outs: u64,
 }
 
-/// How long a session lasts that is not refreshed: a month's holiday does not sign anybody out.
+/// Lifetime of a session that is not refreshed. Long enough that a month's holiday signs nobody out.
 const SESSION_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// The rules of accounts.
+/// The account service.
 pub struct Accounts {
     core: Arc<Core>,
     passwords: Passwords,
@@ -68,14 +69,14 @@ impl Accounts {
         self.open_session(user, name, Some(given)).await
     }
 
-    /// Creates an account that has no password: nobody signs in to it.
+    /// Creates an account without a password, which nobody can sign in to.
     pub(super) async fn create(&self, name: &str, request: ClientMsgId) -> Result<UserId, Fault> {
         let name = name::account(name, &self.core.limits)?;
         let looks = self.looks_if_free(&name, request).await?;
         self.claim(&name, looks, String::new(), request).await
     }
 
-    /// The account of a name that was free just now, once it is there.
+    /// Claims a name that was just found to be free, and waits until its account exists.
     async fn claim(
         &self,
         name: &str,
@@ -99,15 +100,17 @@ impl Accounts {
         self.passwords.check_room()?;
         let reads: Vec<_> = self.name_shards(name).into_iter().map(|shard| shard.fresh()).collect();
         try_join_all(reads).await?;
-        // Of a name nobody has it takes as long to say so.
+        // An unknown name takes as long to reject as a wrong password.
         let user = self.confirmed(name).await?.unwrap_or_default();
         let given = self.verify(user, password).await?;
         let name = self.name_of(user).await?.ok_or_else(bad_credentials)?;
         self.open_session(user, &name, Some(given)).await
     }
 
-    /// The open sessions of a user, the oldest first: each with its end. [`Code::SessionOver`] if the asker is signed in no more: by his own
-    /// session, or without one (0) by a token that was made after so many `sign_outs`.
+    /// Lists a user's open sessions with their expiry times, oldest first.
+    ///
+    /// Fails with [`Code::SessionOver`] if the caller is no longer signed in. That is judged by their session `own` or,
+    /// if that is 0, by their token's `sign_outs` count.
     pub async fn sessions(&self, user: UserId, own: u64, sign_outs: u64) -> Result<Vec<(u64, TimeMs)>, Fault> {
         let now = self.core.clock.now();
         let open = |state: &Look<'_>| {
@@ -123,7 +126,7 @@ impl Accounts {
         self.core.people(user, People::SignOut { user, sessions }).await
     }
 
-    /// Changes a password for who knows it, and ends all sessions but `keep`. Asked twice it is done once.
+    /// Changes a password, given the old one, and ends all sessions except `keep`. It is idempotent.
     pub async fn change_password(&self, user: UserId, old: &str, new: &str, keep: u64) -> Result<(), Fault> {
         check_length(new, &self.core.limits)?;
         let changed = match self.verify(user, old).await {
@@ -131,7 +134,7 @@ impl Accounts {
             Err(fault) => Err(fault),
         };
         match changed {
-            // It is another by now: maybe the new one, if this was asked twice.
+            // The password has changed, possibly to the new one if this is a retry.
             Err(fault) if matches!(fault.code, Code::BadCredentials | Code::SessionOver) => {
                 self.check_password(user, new).await
             }
@@ -139,7 +142,7 @@ impl Accounts {
         }
     }
 
-    /// Sets a password whatever it was before (administration), and ends all sessions but `keep`.
+    /// Sets a password without the old one (admin operation), and ends all sessions except `keep`.
     pub async fn reset_password(&self, user: UserId, new: &str, keep: u64) -> Result<(), Fault> {
         check_length(new, &self.core.limits)?;
         self.set_password(user, new, keep, None).await
@@ -150,12 +153,12 @@ impl Accounts {
         self.core.people(user, People::SetPassword { user, password_phc, keep, old }).await
     }
 
-    /// Whether this is the user's password; [`Code::BadCredentials`] if not.
+    /// Checks a user's password. Fails with [`Code::BadCredentials`] if it is wrong.
     pub async fn check_password(&self, user: UserId, password: &str) -> Result<(), Fault> {
         self.verify(user, password).await.map(drop)
     }
 
-    /// The same, and tells this password from those that come after it.
+    /// Like `check_password`. Also returns a mark that distinguishes this password from later ones.
     async fn verify(&self, user: UserId, password: &str) -> Result<PhcMark, Fault> {
         if password.len() as u64 > self.core.limits.password_bytes {
             return Err(bad_credentials());
@@ -166,8 +169,9 @@ impl Accounts {
         given.filter(|_| is_it).ok_or_else(bad_credentials)
     }
 
-    /// Exchanges a refresh secret, which came in a token of this cluster, for the next. Who has lost the answer asks again within
-    /// [`SessionRow::REPEAT_MS`](sequencer::state::SessionRow::REPEAT_MS), at whichever node, and gets the same.
+    /// Exchanges a refresh secret, taken from a token of this cluster, for the next one. A client that lost the
+    /// response can retry at any node within [`SessionRow::REPEAT_MS`](sequencer::state::SessionRow::REPEAT_MS) and
+    /// gets the same secret.
     pub async fn refresh(&self, user: UserId, session: u64, secret: [u8; 32]) -> Result<SessionGrant, Fault> {
         if !is_user_id(user) {
             return Err(session_over());
@@ -187,20 +191,20 @@ impl Accounts {
         Ok(SessionGrant { user, name, session, secret: next, expires })
     }
 
-    /// Creates accounts without opening sessions (administration): existing names are answered with their accounts.
+    /// Creates accounts without opening sessions (admin operation). An existing name returns its account.
     pub async fn import(&self, accounts: Vec<(String, String)>) -> Vec<Result<UserId, Fault>> {
         import::run(&self.core, accounts).await
     }
 
-    /// Accounts by name, in any case, each with the name it has, in the order asked for; unknown ones are absent. `TooMany` above
-    /// `limits.find_users`.
+    /// Looks up accounts by name, case-insensitively. Returns them in request order with their stored names, omitting
+    /// unknown ones. Fails with `TooMany` above `limits.find_users`.
     pub async fn find_names(&self, names: &[String]) -> Result<Vec<(UserId, String)>, Fault> {
         self.check_find(names.len())?;
         let found = self.all_named(names).await?;
         Ok(found.into_iter().flatten().map(|account| (account.user, account.name)).collect())
     }
 
-    /// The account of a name, if somebody has it.
+    /// The account with this name, if there is one.
     pub async fn named(&self, name: &str) -> Result<Option<Named>, Fault> {
         Ok(self.all_named(&[name.to_owned()]).await?.pop().flatten())
     }
@@ -239,7 +243,7 @@ impl Accounts {
         Ok(self.core.home_of(user).look(|state, _| named(state)).await?)
     }
 
-    /// Accounts by id; unknown ones are absent. `TooMany` above `limits.find_users`.
+    /// Looks up accounts by id, omitting unknown ones. Fails with `TooMany` above `limits.find_users`.
     pub async fn find_ids(&self, ids: &[UserId]) -> Result<Vec<(UserId, String)>, Fault> {
         self.check_find(ids.len())?;
         self.core.told_of(ids, |state, id| Some((id, name_in(state, id)?))).await
@@ -251,14 +255,15 @@ impl Accounts {
         fits.then_some(()).ok_or_else(|| Fault::new(Code::TooMany, format!("at most {most} users a look-up")))
     }
 
-    /// How the name looks, to be claimed. Refuses early, before a hash is paid for, a name that another account has or is taken for.
+    /// Returns the confusable skeletons to claim for a name. Rejects a name that equals or resembles another account's
+    /// early, before the cost of hashing a password.
     async fn looks_if_free(&self, name: &str, request: ClientMsgId) -> Result<Vec<String>, Fault> {
         let looks = looks_of(name);
         for claim in claims_of(name, &self.core.limits) {
             let shard = self.name_shard(&claim);
-            // The log decides of the first claim only.
+            // The log arbitrates only the first claim, so the others must be checked here.
             match shard.look_fresh(|state, _| state.name(&claim).cloned()).await? {
-                // It is asked again. If it has claimed the name itself, that was before names had looks.
+                // This is a retry. If it claimed the literal name, it predates skeletons.
                 Some(row) if row.request == request => return Ok(if claim == name { Vec::new() } else { looks }),
                 Some(row) if row.confirmed => return Err(Refusal::NameTaken.into()),
                 _ => {}
@@ -276,7 +281,8 @@ impl Accounts {
         claimed.and(created).ok_or_else(|| timeout("creating the account"))
     }
 
-    /// A retried registration finds the account of its first attempt: it is the caller's only with the same password.
+    /// A retried registration finds the account from its first attempt. That is the caller's only if the password
+    /// matches.
     async fn check_own(&self, user: UserId, password: &str, phc: &str) -> Result<PhcMark, Fault> {
         match self.password_of(user).await? {
             Some(kept) if kept == phc => Ok(PhcMark::of(phc)),
@@ -284,7 +290,7 @@ impl Accounts {
         }
     }
 
-    /// For who has `given` this password, or none and is known otherwise.
+    /// Opens a session. `given` marks the verified password, or is `None` if the user was authenticated in another way.
     async fn open_session(&self, user: UserId, name: &str, given: Option<PhcMark>) -> Result<SessionGrant, Fault> {
         let (session, secret): (u64, [u8; 32]) = rand::random();
         let (refresh_hash, expires) = (secret_hash(&secret), self.session_end());
@@ -321,7 +327,8 @@ impl Accounts {
         Ok(self.core.home_of(user).look(|state, _| name_in(state, user)).await?)
     }
 
-    /// As of now, whichever node is asked: whoever has just registered or changed it signs in everywhere, and with the old one nowhere.
+    /// Reads the password hash with a linearizable read, so that on every node a new password works at once and the old
+    /// one does not.
     async fn password_of(&self, user: UserId) -> Result<Option<String>, Fault> {
         let home = self.core.home_of(user);
         Ok(home.look_fresh(|state, _| state.user(user).map(|row| row.password_phc.clone())).await?)
@@ -332,13 +339,13 @@ fn name_in(state: &Look<'_>, user: UserId) -> Option<String> {
     state.user(user).filter(|row| row.is_there()).map(|row| row.name.clone())
 }
 
-/// What is kept of a refresh secret. The secret is 32 random bytes: a plain hash of it cannot be guessed back.
+/// The stored form of a refresh secret. A plain hash is enough, because the secret is 32 random bytes.
 pub(super) fn secret_hash(secret: &[u8; 32]) -> [u8; 32] {
     *blake3::hash(secret).as_bytes()
 }
 
-/// The secret that one is exchanged for. It follows from that one, so that it is the same whoever is asked, and however often. Nobody gains by
-/// knowing that: a secret counts only in a token that this cluster has signed.
+/// Derives the next refresh secret, so that every node and every retry returns the same one. Knowing the derivation
+/// gains nothing, because a secret counts only inside a token signed by this cluster.
 fn secret_after(secret: &[u8; 32]) -> [u8; 32] {
     blake3::derive_key("skein refresh 1", secret)
 }
@@ -347,7 +354,7 @@ fn session_over() -> Fault {
     Refusal::SessionOver.into()
 }
 
-/// Said for a wrong password and for a name nobody has.
+/// The error for both a wrong password and an unknown name.
 fn bad_credentials() -> Fault {
     Fault::new(Code::BadCredentials, "wrong name or password")
 }
@@ -356,7 +363,7 @@ fn disabled() -> Fault {
     Fault::new(Code::AccountDisabled, "an administrator has disabled this account")
 }
 
-/// An outcome no such command has.
+/// The error for an outcome that the command cannot produce.
 pub(super) fn unexpected(outcome: &Outcome) -> Fault {
     tracing::error!(?outcome, "an outcome that does not belong to its command");
     Fault::new(Code::Internal, "the log answered something else")

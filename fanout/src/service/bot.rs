@@ -1,7 +1,10 @@
-//! Bots: accounts that programs act for. Whoever makes one owns it; it has no password, and keys instead.
+//! Bots: accounts used by programs. A bot is owned by its creator, and has API keys instead of a password.
 //!
-//! What always holds: a key is told once, to who makes it, and kept as a hash; nobody but its owner and administrators knows of a bot's keys; a
-//! bot goes with its owner.
+//! Invariants:
+//!
+//! - A key is returned once, to its creator, and is stored only as a hash.
+//! - Only the owner and administrators can see a bot's keys.
+//! - A bot is deleted with its owner.
 
 use std::sync::Arc;
 
@@ -15,12 +18,12 @@ use super::account::secret_hash;
 use super::{Core, Services, import, is_user_id, name, no_such_user};
 use crate::{Code, Fault};
 
-/// What an API key begins with: whoever finds one where it does not belong knows what it is.
+/// The prefix of an API key, which makes a leaked key recognizable.
 const PREFIX: &str = "skbot_";
 /// Longest name of a key.
 pub(super) const KEY_NAME_BYTES: usize = 64;
 
-/// The rules of bots.
+/// The bot service.
 pub struct Bots {
     core: Arc<Core>,
 }
@@ -30,13 +33,13 @@ pub struct Bots {
 pub struct BotView {
     /// Its account.
     pub user: UserId,
-    /// What that is called.
+    /// The account's name.
     pub name: String,
-    /// Whose it is, and its keys.
+    /// Its owner and keys.
     pub bot: Bot,
 }
 
-/// Somebody who has shown a good key: signed in as the session of its number.
+/// The result of presenting a valid API key. The key's number acts as the session id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyGrant {
     /// The bot.
@@ -45,11 +48,11 @@ pub struct KeyGrant {
     pub name: String,
     /// The key's number.
     pub key: u64,
-    /// What it is good for.
+    /// The key's scopes.
     pub scopes: u32,
 }
 
-/// What a program shows: `skbot_` and 48 bytes in base64.
+/// An API key: `skbot_` followed by 48 bytes in base64.
 ///
 /// ```text
 ///  | bot u64 | key u64 | secret 32 bytes |      big-endian
@@ -62,7 +65,7 @@ struct ApiKey {
 
 impl ApiKey {
     fn new(bot: UserId) -> ApiKey {
-        // 0 is no session.
+        // The number acts as a session id, and 0 means no session.
         ApiKey { bot, key: rand::random::<u64>().max(1), secret: rand::random() }
     }
 
@@ -80,7 +83,7 @@ impl ApiKey {
     }
 }
 
-/// Whether it looks like an API key, and is no token.
+/// Whether a credential looks like an API key, as opposed to a token.
 pub fn is_api_key(text: &str) -> bool {
     text.starts_with(PREFIX)
 }
@@ -99,13 +102,13 @@ impl Bots {
         Ok(bots)
     }
 
-    /// A bot, for its owner and for administrators (0).
+    /// Returns a bot if `by` is its owner or an administrator (user 0).
     pub async fn seen_by(&self, by: UserId, bot: UserId) -> Result<BotView, Fault> {
         let view = self.view(bot).await?;
         view.filter(|view| by == UserId(0) || by == view.bot.owner).ok_or_else(no_such_user)
     }
 
-    /// Makes a key; gives its number, and what a program shows. That is not known here afterwards.
+    /// Creates an API key. Returns its number and the key itself, which cannot be retrieved again.
     pub async fn add_key(&self, by: UserId, bot: UserId, name: String, scopes: u32) -> Result<(u64, String), Fault> {
         if name.len() > KEY_NAME_BYTES {
             return Err(Fault::new(Code::TooLong, format!("a key's name has at most {KEY_NAME_BYTES} bytes")));
@@ -119,12 +122,12 @@ impl Bots {
         Ok((new.key, new.text()))
     }
 
-    /// Revokes a key: whoever is signed in by it is so no more.
+    /// Revokes a key and signs out everyone who is using it.
     pub async fn drop_key(&self, by: UserId, bot: UserId, key: u64) -> Result<(), Fault> {
         self.step(BotStep::DropKey { bot, by, key }).await
     }
 
-    /// For whom a program acts that shows this key. As of now, whichever node is asked.
+    /// Verifies an API key and returns its bot. Uses a linearizable read, so every node gives the current answer.
     pub async fn sign_in(&self, api_key: &str) -> Result<KeyGrant, Fault> {
         let shown = ApiKey::read(api_key).filter(|shown| is_user_id(shown.bot)).ok_or_else(no_such_key)?;
         let (home, hash) = (self.core.home_of(shown.bot), secret_hash(&shown.secret));
@@ -136,7 +139,7 @@ impl Bots {
         home.look_fresh(|state, _| grant(state)).await?.ok_or_else(no_such_key)
     }
 
-    /// What belongs to a user.
+    /// The bots that a user owns.
     pub(super) async fn owned(&self, owner: UserId) -> Result<Vec<UserId>, Fault> {
         if !is_user_id(owner) {
             return Err(no_such_user());
@@ -158,12 +161,12 @@ impl Bots {
         Ok(home.look_fresh(|state, _| view(state)).await?)
     }
 
-    /// Most bots of a user.
+    /// Maximum number of bots per user.
     fn most(&self) -> u64 {
         self.core.limits.user_bots.min(sequencer::state::Bots::OWNED_MAX as u64)
     }
 
-    /// An account that was made for it becomes a user's bot.
+    /// Turns a newly created account into a user's bot.
     async fn own(&self, owner: UserId, bot: UserId) -> Result<(), Fault> {
         let most = u32::try_from(self.most()).unwrap_or(u32::MAX);
         self.step(BotStep::Own { owner, bot, most }).await?;
@@ -179,10 +182,10 @@ impl Bots {
 }
 
 impl Services {
-    /// Makes a bot that belongs to a user; `request` makes a retry the same bot.
+    /// Creates a bot owned by a user. A retry with the same `request` id returns the same bot.
     pub async fn create_bot(&self, owner: UserId, name: &str, request: ClientMsgId) -> Result<BotView, Fault> {
         self.check_place_for_bot(owner, name).await?;
-        // Of this owner: nobody gets another account by knowing the request that made it.
+        // Mix in the owner, so that knowing a request id does not give access to someone else's account.
         let said = [owner.0.to_be_bytes().as_slice(), &request.0.to_be_bytes()].concat();
         let bot = self.accounts.create(name, import::request_from("skein bot 1", &said)).await?;
         if let Err(fault) = self.bots.own(owner, bot).await {
@@ -194,8 +197,8 @@ impl Services {
         self.bots.seen_by(owner, bot).await
     }
 
-    /// Whether the account that was made for a bot is to be nobody's: another one was made at the same time. That its home cannot be told of it
-    /// for the moment is no reason, for who asks again gets it.
+    /// Whether the account created for a bot can never become one, as when a concurrent request used up the limit. A
+    /// temporary failure to reach its home shard does not count, because a retry completes it.
     async fn is_in_vain(&self, owner: UserId, fault: &Fault) -> Result<bool, Fault> {
         match fault.code {
             Code::NotAllowed | Code::NoSuchUser => Ok(true),
@@ -204,19 +207,19 @@ impl Services {
         }
     }
 
-    /// Refuses early: an account that is made in vain uses up a name.
+    /// Checks the owner's bot limit early, because an account created in vain uses up a name.
     async fn check_place_for_bot(&self, owner: UserId, name: &str) -> Result<(), Fault> {
         let (owned, most) = (self.bots.owned(owner).await?, self.bots.most());
         if (owned.len() as u64) < most {
             return Ok(());
         }
-        // It may be asked again for the last one there was a place for.
+        // This may be a retry of the request that created the last allowed bot.
         let named = self.accounts.named(name).await?;
         let is_there = named.is_some_and(|named| owned.contains(&named.user));
         is_there.then_some(()).ok_or_else(|| Fault::new(Code::LimitReached, format!("at most {most} bots")))
     }
 
-    /// Deletes a bot, for its owner and for administrators (0), as any account is deleted.
+    /// Deletes a bot like any other account. `by` must be its owner or an administrator (user 0).
     pub async fn remove_bot(&self, by: UserId, bot: UserId, erase: bool) -> Result<(), Fault> {
         self.bots.seen_by(by, bot).await?;
         self.delete_account(bot, erase).await

@@ -1,4 +1,4 @@
-//! Editing messages, reacting to them, and asking what became of them.
+//! Edits and reactions, and queries for a message's versions and reactions.
 
 use bytes::Bytes;
 use logstore::RecordKind;
@@ -14,31 +14,32 @@ use crate::quotes::unquote;
 use crate::visible::Visible;
 use crate::{Code, Fault, extras};
 
-/// The versions of a message, or some of them.
+/// A page of a message's versions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VersionsPage {
-    /// Oldest first, from the message as it was sent; each with the place and time of the record that has it.
+    /// The versions, oldest first, starting with the original. Each has the seq_id and time of the record that holds
+    /// it.
     pub versions: Vec<Record>,
-    /// Where the next page begins; `None`: complete.
+    /// The start of the next page, or `None` if this is the last.
     pub next_from: Option<SeqId>,
 }
 
-/// Some of those who reacted to a message.
+/// A page of the users who reacted to a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReactorsPage {
-    /// Who, and with what; each user once for everything he has reacted with.
+    /// Each user once, with all their reactions.
     pub reactors: Vec<(UserId, Vec<String>)>,
-    /// What the next page is asked for with; `None`: complete.
+    /// The next page's cursor, or `None` if this is the last page.
     pub next_after: Option<UserId>,
 }
 
-/// Bytes of versions answered at once; see the pages of history.
+/// Target size of a page of versions, as for pages of history.
 const VERSIONS_BYTES: usize = 256 << 10;
-/// Reactors of a page whose reader does not say how many, and at most.
+/// Default and maximum number of users per page of reactions.
 pub(super) const REACTORS_MAX: usize = 500;
 
 impl Messages {
-    /// Gives a message of one's own new content. Gives the record that has it.
+    /// Replaces the content of one of the user's own messages. Returns the seq_id of the edit record.
     pub async fn edit(
         &self,
         user: UserId,
@@ -71,7 +72,8 @@ impl Messages {
         self.change(conversation, Command::Edit(Box::new(edit))).await
     }
 
-    /// Reacts to a message, or takes that back. Gives the record that says so; 0 if it was so already, or in a large group.
+    /// Adds or removes a reaction. Returns the seq_id of the resulting record, or 0 if nothing changed or the group is
+    /// large enough for reactions to be batched.
     pub async fn react(
         &self,
         user: UserId,
@@ -89,7 +91,7 @@ impl Messages {
         self.sender.check_rate(conversation)?;
         let react = React { conversation, actor: user, request, checked_upto: 0, seq, text, is_added };
         let told = self.change(conversation, Command::React(Box::new(react))).await?;
-        // What an answer rests on is applied here before it comes.
+        // A local read is enough, because a command is applied here before its outcome is returned.
         let shard = self.core.shard_of(conversation);
         if told == SeqId(0) && shard.look(|state, _| is_untold(state, conversation, seq)).await? {
             self.tellings.tell((conversation, seq), user).await?;
@@ -97,7 +99,7 @@ impl Messages {
         Ok(told)
     }
 
-    /// What a message has said, from `from` on; 0: from the beginning.
+    /// Lists a message's versions, starting at record `from` (0 for the original).
     pub async fn versions(
         &self,
         user: UserId,
@@ -123,7 +125,8 @@ impl Messages {
         Ok(VersionsPage { versions, next_from: None })
     }
 
-    /// Who has reacted to a message, and with what; with a text: only who has with that.
+    /// Lists the users who reacted to a message, with their reactions. A non-empty `text` selects only users with that
+    /// reaction.
     pub async fn reactors(
         &self,
         user: UserId,
@@ -144,15 +147,15 @@ impl Messages {
         looked.await?.ok_or_else(super::not_member)
     }
 
-    /// A message that a user may edit, and until when.
+    /// Returns a message that the user may edit, and the deadline for editing it.
     async fn to_edit(&self, user: UserId, conversation: ConversationId, seq: SeqId) -> Result<(Record, TimeMs), Fault> {
         let message = self.message(user, conversation, seq).await?;
         let until = self.edited_until(user, &message)?;
         Ok((message, until))
     }
 
-    /// Gives the record of a change that was accepted before: who asks again for what was done in time is told so, whatever has become
-    /// of the message since. Of any other change what is wrong with it.
+    /// Handles a retry of a change that now fails with `fault`. If the change was accepted earlier, returns its
+    /// record's seq_id, whatever has happened to the message since. Otherwise returns `fault`.
     pub(super) async fn as_before(&self, change: MessageName, kind: RecordKind, fault: Fault) -> Result<SeqId, Fault> {
         if !fault.retry_after.is_zero() || !is_uuid_v7(change.id) {
             return Err(fault);
@@ -163,7 +166,7 @@ impl Messages {
         record.filter(|record| record.head.kind.plain() == kind).map(|_| place).ok_or(fault)
     }
 
-    /// A message that a user sees, as it was sent.
+    /// Reads a message that is visible to the user, in its original form.
     pub(super) async fn message(
         &self,
         user: UserId,
@@ -183,7 +186,7 @@ impl Messages {
         as_message(shard.history(conversation, seq, seq, 1, usize::MAX).await?.pop().ok_or_else(no_such)?)
     }
 
-    /// Until when a message may be edited, by the log's time; 0: for ever.
+    /// The deadline for editing a message, in log time. 0 means none.
     fn edited_until(&self, user: UserId, message: &Record) -> Result<TimeMs, Fault> {
         if message.head.sender != user {
             return Err(Fault::new(Code::NotAllowed, "only its sender edits a message"));
@@ -192,7 +195,7 @@ impl Messages {
             return Err(Fault::new(Code::NotAllowed, "what others have said is not edited"));
         }
         let within = self.core.limits.edit_seconds;
-        // What was edited into it is over when it is.
+        // An edit expires with its message.
         let end = message.head.expires;
         if within == 0 {
             return Ok(end);
@@ -227,7 +230,7 @@ impl Messages {
         }
     }
 
-    /// The version that an edit has made; `None` if its content is gone.
+    /// The version created by an edit. `None` if its content is gone.
     async fn edited_at(&self, conversation: ConversationId, edit: SeqId) -> Result<Option<Record>, Fault> {
         let found = self.core.shard_of(conversation).history(conversation, edit, edit, 1, usize::MAX).await?.pop();
         Ok(found.and_then(|Record { mut head, body }| {
@@ -238,7 +241,7 @@ impl Messages {
     }
 }
 
-/// A record that is something said, and is still there.
+/// Checks that a record is a user message and has not been removed.
 pub(super) fn as_message(record: Record) -> Result<Record, Fault> {
     match record.head {
         head if !(RecordKind::TEXT..=RecordKind::MERGED).contains(&head.kind.plain()) => {
@@ -253,7 +256,8 @@ pub(super) fn no_such_message(seq: SeqId) -> Fault {
     Fault::new(Code::BadRange, format!("there is no message {seq}"))
 }
 
-/// An edit leaves out files of its message, or keeps them, and brings none: only what a message was sent with is noted where files are known.
+/// An edit may keep or drop its message's media, but cannot add any, because media references are recorded only when a
+/// message is sent.
 fn check_media(message: &Record, edit: &Outgoing) -> Result<(), Fault> {
     let sent = media_of(message.head.kind, &message.body);
     if media_of(edit.kind, &edit.body).iter().all(|media| sent.contains(media)) {
@@ -262,7 +266,7 @@ fn check_media(message: &Record, edit: &Outgoing) -> Result<(), Fault> {
     Err(Fault::new(Code::NotAllowed, "an edit brings no files: send them in a message"))
 }
 
-/// What has become of a message.
+/// A message's stored edits and reactions.
 fn changed<'a>(state: &Look<'a>, conversation: ConversationId, seq: SeqId) -> Option<&'a Changed> {
     state.changes(conversation, ChangesRow::page_of(seq))?.get(seq)
 }
@@ -271,7 +275,7 @@ fn is_untold(state: &Look<'_>, conversation: ConversationId, seq: SeqId) -> bool
     changed(state, conversation, seq).is_some_and(|changed| changed.is_untold)
 }
 
-/// The records that edited a message, as far as a user sees them.
+/// The seq_ids of a message's edits that are visible to the user.
 fn edits_of(state: &Look<'_>, conversation: ConversationId, seq: SeqId, user: UserId) -> Vec<SeqId> {
     let (Some(changed), Some(member)) = (changed(state, conversation, seq), state.member(conversation, user)) else {
         return Vec::new();
@@ -279,7 +283,7 @@ fn edits_of(state: &Look<'_>, conversation: ConversationId, seq: SeqId, user: Us
     changed.edits.iter().copied().filter(|edit| member.sees(*edit)).collect()
 }
 
-/// Of those who reacted to a message the first ones above a user.
+/// A page of the users who reacted to a message, with ids above `after`.
 fn reactors_after(
     state: &Look<'_>,
     (conversation, seq): (ConversationId, SeqId),

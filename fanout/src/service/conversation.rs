@@ -21,11 +21,11 @@ use crate::{Code, Fault};
 /// A conversation as one member sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConversationSummary {
-    /// Which.
+    /// The conversation's id.
     pub conversation: ConversationId,
     /// Its newest record this member may see.
     pub head_seq: SeqId,
-    /// The ordinal there.
+    /// The ordinal of that record.
     pub head_ordinal: Ordinal,
     /// The log time of its newest record.
     pub last_time: TimeMs,
@@ -33,59 +33,59 @@ pub struct ConversationSummary {
     pub read_seq: SeqId,
     /// Received up to here.
     pub delivered_seq: SeqId,
-    /// Others' countable records above the read cursor.
+    /// Number of countable records from other users above the read cursor.
     pub unread: u64,
-    /// Those of them that call this member.
+    /// Number of those that mention this member.
     pub mentions: u64,
-    /// Whether a member now.
+    /// Whether the user is currently a member.
     pub active: bool,
-    /// Nothing before it is shown.
+    /// The first visible seq_id.
     pub visible_from: SeqId,
     /// The group's name.
     pub title: String,
-    /// The other one of a 1:1.
+    /// The other user in a 1:1.
     pub peer: UserId,
-    /// Members now; 0 for who is none any more.
+    /// Current number of members. 0 for a former member.
     pub member_count: u32,
-    /// The index this row is as of.
+    /// The log index at which this row was read.
     pub as_of: LogIndex,
-    /// The shard it is of.
+    /// The conversation's shard.
     pub shard: ShardId,
-    /// The newest record, in lists. Boxed: thousands of rows go without when somebody attaches.
+    /// The newest record, set only in lists. Boxed, because an attach sends thousands of rows without it.
     pub last: Option<Box<Record>>,
-    /// How the member keeps it.
+    /// The member's settings for the conversation.
     pub marks: Marks,
     /// Records that the member has hidden, ascending.
     pub hidden: Vec<SeqId>,
-    /// How many milliseconds lasts what is said now; 0: for ever.
+    /// Lifetime of new messages, in milliseconds. 0 means forever.
     pub lifetime_ms: u64,
-    /// What the member has begun to write there; never empty.
+    /// The member's draft. Never an empty string.
     pub draft: Option<Arc<str>>,
 }
 
-/// A page of something, and where the next begins.
+/// A page of items, with the next page's cursor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page<T> {
     /// The items.
     pub items: Vec<T>,
-    /// `None`: complete.
+    /// The next page's cursor, or `None` if this is the last page.
     pub next_after: Option<Vec<u8>>,
-    /// Shards that this node cannot read, or of which it may be behind: items of theirs may be lacking or old.
+    /// Shards that this node cannot read or may be behind on. Their items may be missing or stale.
     pub missing: BTreeSet<ShardId>,
 }
 
-/// The rules of conversations.
+/// The conversation service.
 pub struct Conversations {
     pub(super) core: Arc<Core>,
     opens: Arc<OpenDirects>,
 }
 
-/// So many edits and reactions, or bytes of them, are looked through for a conversation's newest record that is none.
+/// Limits on the edit and reaction records that are skipped in search of a conversation's newest other record.
 const CHANGES_PASSED_OVER: usize = 200;
 const BYTES_PASSED_OVER: usize = 256 << 10;
-/// Conversations of a page whose reader does not say how many.
+/// Default number of conversations per page.
 const PAGE_DEFAULT: usize = 50;
-/// Nobody reads a higher number on an icon, and counting further would cost.
+/// Cap on the badge count. Nobody reads a higher number on an icon, and counting further is costly.
 const BADGE_MAX: u32 = 999;
 
 impl Conversations {
@@ -100,8 +100,8 @@ impl Conversations {
         summary.ok_or_else(no_such_conversation)
     }
 
-    /// The user's conversations: those that are pinned, then the others, each newest first. It is not lost with a shard. `with_left`: also those
-    /// that he has left, and those that he hides until their next message.
+    /// Lists the user's conversations: pinned ones first, then the rest, each part newest first. A failed shard does
+    /// not fail the list. `with_left` includes those the user has left or has hidden until the next message.
     pub async fn list(
         &self,
         user: UserId,
@@ -129,8 +129,8 @@ impl Conversations {
         Ok(Page { items, next_after, missing })
     }
 
-    /// What a badge says: the user's unread messages in conversations that he has not muted, and those that call him in the others. What lists
-    /// leave out does not count. Counting ends at 999.
+    /// Computes the user's badge: unread messages in unmuted conversations, plus unread mentions in muted ones.
+    /// Conversations omitted from the list do not count. Capped at 999.
     pub async fn badge(&self, user: UserId) -> Result<u32, Fault> {
         let mut badge = 0;
         for shard in self.core.sequencer.shards() {
@@ -154,7 +154,8 @@ impl Conversations {
         Ok(badge as u32)
     }
 
-    /// Whether the other members are told that a user writes: he may, and they are few. An error for who is no member.
+    /// Whether to send the user's typing indicator to the other members: the user may write, and the conversation is
+    /// small. Fails for a non-member.
     pub async fn tells_of_typing(&self, user: UserId, conversation: ConversationId) -> Result<bool, Fault> {
         named(conversation)?;
         let looked = self.core.look_confirmed(self.core.shard_of(conversation), |state| {
@@ -165,7 +166,8 @@ impl Conversations {
         looked.await
     }
 
-    /// Those of `others` who are no friends of the user and have no open 1:1 with him: their presence is not his to know.
+    /// Returns those of `others` who are neither friends of the user nor in an open 1:1 with them. The user may not see
+    /// their presence.
     pub async fn strangers(&self, user: UserId, others: &[UserId]) -> Result<Vec<UserId>, Fault> {
         let is_known = |state: &Look<'_>, other: UserId| {
             let is_friend = || state.user(user).is_some_and(|row| row.person().is_friend(other));
@@ -174,7 +176,7 @@ impl Conversations {
         let unknown = |state: &Look<'_>| others.iter().copied().filter(|other| !is_known(state, *other)).collect();
         let home = self.core.home_of(user);
         let mut unknown: Vec<UserId> = home.look_fresh(|state, _| unknown(state)).await?;
-        // A 1:1 that has just been opened may not be known at home yet.
+        // The user's home shard may not know yet of a 1:1 that was just opened.
         let directs =
             unknown.iter().filter(|other| is_user_id(**other)).map(|other| ConversationId::direct(user, *other));
         let closed = self.opens.not_open(&self.core, directs).await?;
@@ -185,7 +187,7 @@ impl Conversations {
         Ok(unknown)
     }
 
-    /// Where each of the user's conversations stands in the list, in no order; and the shards in which there may be others.
+    /// Returns the sort keys of the user's conversations, unordered, and the shards that may hold more.
     async fn places(&self, user: UserId, with_left: bool) -> (Vec<Place>, BTreeSet<ShardId>) {
         let (mut places, mut missing) = (Vec::new(), BTreeSet::new());
         for shard in self.core.sequencer.shards() {
@@ -201,7 +203,7 @@ impl Conversations {
         (places, missing)
     }
 
-    /// A row with its newest record and unread count; `None` if the user has none.
+    /// Builds a row with its newest record and unread count. `None` if the user has no row for this conversation.
     async fn summary(&self, user: UserId, id: ConversationId) -> Result<Option<ConversationSummary>, Fault> {
         let shard = self.core.shard_of(id);
         let row = shard.look(|state, _| {
@@ -228,7 +230,7 @@ fn places_in(state: &Look<'_>, user: UserId, with_left: bool) -> Vec<Place> {
     rows.filter_map(place).collect()
 }
 
-/// One that rot has reached is left out: a list is not lost with one of its lines.
+/// Reads the record to show in a list. A corrupt one is omitted, so that one row cannot fail the whole list.
 async fn newest(
     shard: &Shard,
     id: ConversationId,
@@ -249,7 +251,8 @@ async fn newest(
     }
 }
 
-/// The newest record that says something itself, and does not only change others; behind very many of those the newest message.
+/// Finds the newest record that is not an edit or reaction. If there are very many of those, falls back to the newest
+/// message.
 async fn newest_to_show(shard: &Shard, id: ConversationId, visible: &Visible) -> sequencer::Result<Option<Record>> {
     let mut oldest = None;
     for records in [1, CHANGES_PASSED_OVER] {
@@ -268,7 +271,8 @@ async fn newest_to_show(shard: &Shard, id: ConversationId, visible: &Visible) ->
     }
 }
 
-/// The newest message before a record that is none: the first record of the same ordinal. Ordinals never fall, so a few looks find it.
+/// Finds the newest message before a non-message record: the first record with the same ordinal. Ordinals never
+/// decrease, so a binary search finds it.
 async fn newest_message(
     shard: &Shard,
     id: ConversationId,
@@ -290,7 +294,7 @@ async fn newest_message(
     Ok(found.filter(|record| record.head.kind.is_countable()))
 }
 
-/// Where a conversation stands in a list: pinned ones first, then newest first, then by id. Travels to clients as
+/// A conversation's sort key in a list: pinned first, then newest first, then by id. Clients get it as the page cursor:
 ///
 /// ```text
 ///  0            8                      24
@@ -306,7 +310,7 @@ struct Place {
 }
 
 impl Place {
-    /// No time of a log reaches it.
+    /// The pinned flag. No log time is large enough to set this bit.
     const PINNED: u64 = 1 << 63;
 
     fn encode(self) -> Vec<u8> {
@@ -314,7 +318,7 @@ impl Place {
         [&time.to_be_bytes()[..], &self.conversation.to_bytes()].concat()
     }
 
-    /// `None`: the beginning.
+    /// Decodes a page cursor. `None` means the start of the list.
     fn decode(bytes: &[u8]) -> Result<Option<Place>, Fault> {
         if bytes.is_empty() {
             return Ok(None);

@@ -1,13 +1,17 @@
-//! The end of an account.
+//! Account deletion.
 //!
 //! ```text
-//!  nobody writes to it ──▶ out of its groups ──▶ gone for everybody ──▶ once more, for what was under way ──▶ and again, by the job
+//!  refuse new messages ──▶ leave groups ──▶ mark as leaving ──▶ repeat, for requests in flight ──▶ repeat, in the job
 //! ```
 //!
-//! What always holds: an account that is there still has its password, so that its user may ask again; one that is gone for everybody is seen
-//! through, whatever becomes of the node that was asked and whoever waits: its row says that it is leaving, until the job that sees to retention
-//! has found it long gone and seen to all of it once more. That takes some time: what a shard
-//! lists as unfinished is for what is done within seconds.
+//! Invariants:
+//!
+//! - Until an account is marked as leaving it keeps its password, so its user can retry.
+//! - Once it is marked, the deletion completes whatever happens to the node or the caller. Its row stays `Leaving`
+//!   until the retention job finds that enough time has passed and repeats every step.
+//!
+//! That takes a while, so it does not use the shard's list of unfinished changes, which is for work that ends within
+//! seconds.
 
 use std::sync::Arc;
 
@@ -21,13 +25,13 @@ use super::people::grant_anew;
 use super::{Core, Services, removal};
 use crate::{Code, Fault};
 
-/// Who was connected when his account went is so no more after this: requests end, and connections ask whether their sessions are over.
+/// Time after which a deleted account has no connections left: its requests have ended, and its connections have
+/// rechecked their sessions.
 const GONE_AFTER_MS: u64 = 5 * 60 * 1000;
 
 impl Services {
-    /// Deletes an account for ever: nobody can sign in to it or write to it, it is a member of no group and nobody's friend, and its name is
-    /// told to nobody. Its messages stay under its number, or are erased.
-    /// Its bots go first.
+    /// Deletes an account permanently, starting with its bots. Afterwards nobody can sign in to it or write to it, it
+    /// has no groups or friends, and its name is hidden. Its messages are erased, or remain under its user id.
     pub async fn delete_account(&self, user: UserId, erase: bool) -> Result<(), Fault> {
         for bot in self.bots.owned(user).await? {
             self.delete_one(bot, erase).await?;
@@ -38,13 +42,13 @@ impl Services {
     async fn delete_one(&self, user: UserId, erase: bool) -> Result<(), Fault> {
         let core = self.removals.core();
         match self.relations.set_policy(user, WhoMayWrite::Nobody).await {
-            // It is gone, and may not have left everything.
+            // The account is already gone, but the cleanup may be incomplete.
             Err(fault) if fault.code == Code::NoSuchUser => {}
             closed => closed?,
         }
         take_out(core, user, erase).await?;
         self.relations.set_standing(user, Standing::Leaving { erase }).await?;
-        // What another device of his has written meanwhile, and groups he was added to.
+        // Repeat for messages that another of the user's devices sent in the meantime, and groups they were added to.
         take_out(core, user, erase).await
     }
 }
@@ -57,7 +61,7 @@ async fn take_out(core: &Arc<Core>, user: UserId, erase: bool) -> Result<(), Fau
     Ok(())
 }
 
-/// Sees those accounts through that are leaving, and whose system logs are among these conversations of their home.
+/// Completes the deletion of leaving accounts whose system logs are among these rows of their home shard.
 pub(super) async fn finish(core: &Arc<Core>, home: &Shard, rows: &[DirectoryRow], now: TimeMs) -> Result<(), Fault> {
     let gone =
         home.look(|state, _| rows.iter().filter_map(|row| leaving(state, row.conversation, now)).collect::<Vec<_>>());
@@ -76,13 +80,13 @@ pub(super) async fn finish(core: &Arc<Core>, home: &Shard, rows: &[DirectoryRow]
     Ok(())
 }
 
-/// Whose log this is, if it is a bot's that rests, and whose bot that is.
+/// If this is the system log of a suspended bot, returns the bot and its owner.
 fn resting(state: &Look<'_>, log: ConversationId) -> Option<(UserId, UserId)> {
     let Some(ConversationName::System(user)) = log.name() else { return None };
     state.user(user)?.person().bots.bot().filter(|bot| bot.rests).map(|bot| (user, bot.owner))
 }
 
-/// A bot that was made while its owner went begins to leave, too.
+/// Starts deleting a bot that was created while its owner was being deleted.
 async fn follow_owner(core: &Core, bot: UserId, owner: UserId) -> Result<(), Fault> {
     let standing = match core.home_of(owner).look(|state, _| state.user(owner).map(|row| row.person().standing)).await?
     {
@@ -93,11 +97,11 @@ async fn follow_owner(core: &Core, bot: UserId, owner: UserId) -> Result<(), Fau
     core.people(bot, People::SetStanding { user: bot, standing }).await
 }
 
-/// Whose log this is, if he has been leaving for long enough, and whether his messages go.
+/// If this system log's user has been leaving for long enough, returns the user and whether to erase their messages.
 fn leaving(state: &Look<'_>, log: ConversationId, now: TimeMs) -> Option<(UserId, bool)> {
     let Some(ConversationName::System(user)) = log.name() else { return None };
     let Standing::Leaving { erase } = state.user(user)?.person().standing else { return None };
-    // That he is leaving is the last thing his log says.
+    // The last record in the user's system log is the one that marked them as leaving.
     let since = state.conversation(log)?.last_time;
     (since.0.saturating_add(GONE_AFTER_MS) < now.0).then_some((user, erase))
 }

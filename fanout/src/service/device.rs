@@ -1,4 +1,4 @@
-//! By what a user's devices are woken when he is not there.
+//! Registration of users' devices for push notifications.
 
 use std::sync::{Arc, OnceLock};
 
@@ -10,7 +10,7 @@ use super::{Core, is_user_id, no_such_user};
 use crate::push::{self, Providers};
 use crate::{Code, Fault};
 
-/// The rules of push tokens.
+/// The push token service.
 pub struct Devices {
     core: Arc<Core>,
     providers: OnceLock<Providers>,
@@ -21,26 +21,27 @@ impl Devices {
         Devices { core, providers: OnceLock::new() }
     }
 
-    /// Devices may name these from now on, once; before, none.
+    /// Sets the providers that devices may register with. Only the first call has an effect. Until then, registration
+    /// fails.
     pub fn wake_by(&self, providers: Providers) {
         let _ = self.providers.set(providers);
     }
 
-    /// A device says how it is to be woken as long as its session lasts (0: until it is removed). What it said before does not hold any
-    /// more, and whoever else was woken by this token is not.
+    /// Registers a device's push token for the lifetime of `session` (0 means until it is removed). Replaces the
+    /// device's previous token, and unregisters any other user of this token.
     pub async fn register(&self, user: UserId, session: u64, device: String, token: Token) -> Result<(), Fault> {
         self.check(&device, &token)?;
         push::begin(&self.core.sequencer).await?;
         self.change(TokenChange::Register { user, session, device, token }).await
     }
 
-    /// A device is not to be woken any more.
+    /// Unregisters a device.
     pub async fn remove(&self, user: UserId, device: String) -> Result<(), Fault> {
         self.check_length(&device)?;
         self.change(TokenChange::Drop { user, which: TokenOf::Device(device) }).await
     }
 
-    /// Those that are woken, the oldest first.
+    /// Lists a user's registered devices, oldest first.
     pub async fn list(&self, user: UserId) -> Result<Vec<PushToken>, Fault> {
         let home = self.core.home_of(user);
         Ok(home.look(|state, _| state.push_tokens(user).into_iter().cloned().collect()).await?)

@@ -1,4 +1,4 @@
-//! Limits that no configuration changes: what a request may name, and what is kept of a message, a group, a user.
+//! Limits that cannot be configured: on the items in a request, and on what is stored per message, group and user.
 
 use sequencer::state::{
     Bot, Changed, Contact, Erasures, GroupSettings, InGroup, MEMBERS_MAX, MemberRow, OutboxRow, Person, PersonalRow,
@@ -8,11 +8,11 @@ use sequencer::state::{
 use super::{bot, changes, forward, group, media, people, readers};
 use crate::{Limit, Limits, extras, hook, push};
 
-/// What happens at the end of a page.
+/// The behaviour at a page size limit.
 const NEXT_PAGE: &str = "the page ends there and says where the next begins";
 
 impl Limits {
-    /// The table of those that are fixed here and below; its numbers are those that hold.
+    /// The table of fixed limits in this crate and those below it. Its values are the constants that are enforced.
     pub const FIXED: &'static [Limit] = &[
         Limit::fixed("extras_bytes", extras::EXTRAS_BYTES_MAX, "bytes", "too_long"),
         Limit::fixed("preview_bytes", extras::PREVIEW_BYTES_MAX, "bytes", "too_long"),

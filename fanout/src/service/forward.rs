@@ -1,7 +1,7 @@
-//! Several messages of one conversation, sent on to another as one.
+//! Forwarding several messages of one conversation to another, as a single message.
 //!
-//! What always holds: the server reads them for whoever sends them on, so that nobody tells others what he does not see himself, or what was never
-//! said. What they refer to the new message refers to, too: whoever reads it gets that.
+//! Invariants: the server reads the messages on the user's behalf, so nobody can forward what they cannot see or what
+//! was never sent. The new message refers to the same media, so its readers can download them.
 
 use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
@@ -13,26 +13,26 @@ use super::message::check_made;
 use super::{HistoryQuery, Messages, Outgoing};
 use crate::{Code, Extras, Fault, Forwarded, ForwardedMessage, extras};
 
-/// Messages to be sent on.
+/// A request to forward messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forward {
-    /// Where they are.
+    /// The source conversation.
     pub from: ConversationId,
-    /// Which, ascending.
+    /// The messages, in ascending order.
     pub messages: Vec<SeqId>,
-    /// Where they are sent on to.
+    /// The destination conversation.
     pub to: ConversationId,
-    /// The id of the message there: asked for again, it is the one that was made then.
+    /// The new message's id. A retry with the same id returns the same message.
     pub id: ClientMsgId,
-    /// What stands for them where there is little room.
+    /// The new message's preview text.
     pub preview: String,
 }
 
-/// Messages that one message sends on: an evening's talk.
+/// Maximum number of messages forwarded as one: about an evening's chat.
 pub(super) const FORWARDED_MAX: usize = 100;
 
 impl Messages {
-    /// Sends messages on as one. Gives its place.
+    /// Forwards messages as a single message, and returns its seq_id.
     pub async fn forward(&self, user: UserId, forward: Forward) -> Result<SeqId, Fault> {
         let name = MessageName { conversation: forward.to, sender: user, id: forward.id };
         let sent = match self.merged(user, forward).await {
@@ -41,7 +41,7 @@ impl Messages {
         };
         match sent {
             Ok(stored) => Ok(stored.seq),
-            // What it was made of may have changed since it was sent.
+            // This may be a retry, and the source messages may have changed since the first attempt.
             Err(fault) => self.as_before(name, RecordKind::MERGED, fault).await,
         }
     }
@@ -70,19 +70,19 @@ impl Messages {
         }
     }
 
-    /// These messages as the user sees them now.
+    /// Reads these messages as the user currently sees them.
     async fn all_of(&self, user: UserId, conversation: ConversationId, seqs: &[SeqId]) -> Result<Vec<Record>, Fault> {
         let mut records = Vec::with_capacity(seqs.len());
         while let [first, ..] = seqs[records.len()..] {
             let left = &seqs[records.len()..];
-            // Those that follow each other are read at once. They ascend, so there is a next one to all but the last.
+            // Read consecutive messages together. The seq_ids ascend, so `next` cannot overflow.
             let run = 1 + left.windows(2).take_while(|two| two[0].next() == two[1]).count();
             let query = HistoryQuery { conversation, from: first, to: left[run - 1], limit: run, newest_first: false };
             let page = self.history(user, query).await?.records;
             if page.first().is_none_or(|record| record.head.seq != first) {
                 return Err(no_such_message(first));
             }
-            // What is not seen is left out of a page: from there on it is asked for by itself, and refused.
+            // A page omits invisible messages. The next iteration requests the first missing one and fails on it.
             let seen = page.into_iter().zip(left).take_while(|(record, seq)| record.head.seq == **seq);
             for (record, _) in seen {
                 records.push(as_message(record)?);

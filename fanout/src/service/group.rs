@@ -27,25 +27,25 @@ pub(super) use lifetime::LIFETIME_SECONDS_MAX;
 pub use linking::NewLink;
 pub use unanswered::Unanswered;
 
-/// Members of a group.
+/// A page of a group's members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MembersPage {
     /// (user, role, join seq) in order of user id.
     pub members: Vec<(UserId, Role, SeqId)>,
-    /// What those of them are called here who are not called as everywhere, in the same order.
+    /// The nicknames of those who have one in this group, in the same order.
     pub nicknames: Vec<(UserId, String)>,
-    /// `None`: complete.
+    /// The next page's cursor, or `None` if this is the last page.
     pub next_after: Option<UserId>,
-    /// Members now.
+    /// Current number of members.
     pub member_count: u32,
 }
 
-/// The rules of groups.
+/// The group service.
 pub struct Groups {
     core: Arc<Core>,
 }
 
-/// Members of a page whose reader does not say how many, and the most there are in one: 26 KiB of answer.
+/// Default and maximum number of members per page. The maximum is a response of about 26 KiB.
 const PAGE_MEMBERS_DEFAULT: usize = 200;
 pub(super) const PAGE_MEMBERS_MAX: usize = 1000;
 
@@ -89,7 +89,7 @@ impl Groups {
         self.let_in(actor, group, users, request).await
     }
 
-    /// Adds members who want to be.
+    /// Adds members who have agreed to join.
     async fn let_in(
         &self,
         actor: UserId,
@@ -100,7 +100,7 @@ impl Groups {
         self.admit(GroupChange::new(group, actor, request, users, Vec::new())).await
     }
 
-    /// Has a change that adds members made if there is room for them.
+    /// Proposes a change that adds members, if the limits allow it.
     async fn admit(&self, change: GroupChange) -> Result<(SeqId, Vec<UserId>), Fault> {
         let group = change.group;
         check_group(group)?;
@@ -108,7 +108,7 @@ impl Groups {
             |state: &Look<'_>| self.check_room(count(state, group) as usize, more(state, group, &change.add));
         self.core.look_confirmed(self.core.shard_of(group), has_room).await?;
         self.check_places(group, &change.add).await?;
-        // Others may be adding some at the same time: what counts is how many there are when it is this one's turn.
+        // Others may be adding members concurrently, so apply checks the limit again.
         let members_max = u32::try_from(self.core.limits.group_members).unwrap_or(u32::MAX);
         self.change(GroupChange { members_max, ..change }).await.map(|(seq, added, _)| (seq, added))
     }
@@ -127,14 +127,14 @@ impl Groups {
         self.change(change).await.map(|(seq, _, removed)| (seq, removed))
     }
 
-    /// Leaves.
+    /// Leaves a group.
     pub async fn leave(&self, user: UserId, group: ConversationId, request: ClientMsgId) -> Result<SeqId, Fault> {
         check_group(group)?;
         let change = GroupChange::new(group, user, request, Vec::new(), vec![user]);
         self.change(change).await.map(|(seq, ..)| seq)
     }
 
-    /// Members now, paged; of one role, if that is asked for. Only for members.
+    /// Lists a page of the current members, optionally of one role. Only for members.
     pub async fn members(
         &self,
         reader: UserId,
@@ -168,7 +168,8 @@ impl Groups {
         }
     }
 
-    /// All of them are there, and nobody is made a member, or invited, by who may not write to him. Whether that is a block he is not told.
+    /// Checks that all the users exist and that the actor may write to them, which is required to add or invite them.
+    /// The error does not reveal whether the cause is a block.
     async fn check_admitted(&self, actor: UserId, users: &[UserId]) -> Result<(), Fault> {
         self.check_count(users.len())?;
         let refuses = |state: &Look<'_>, user: UserId| {
@@ -190,7 +191,7 @@ impl Groups {
         fits.then_some(()).ok_or_else(|| Fault::new(Code::TooMany, format!("at most {most} users a change")))
     }
 
-    /// A full group still takes those who are in it: they may have come by an earlier attempt.
+    /// Checks the member limit. A full group still accepts its current members, whom an earlier attempt may have added.
     fn check_room(&self, members: usize, more: usize) -> Result<(), Fault> {
         let most = self.core.limits.group_members;
         let fits = more == 0 || (members + more) as u64 <= most;
@@ -198,7 +199,8 @@ impl Groups {
     }
 }
 
-/// The group a request creates: 62 bits of a hash, so that a retry names the same one and nobody guesses another's.
+/// Derives a new group's id from 62 bits of a hash, so that a retry gets the same id and nobody can guess another
+/// user's.
 fn group_of(creator: UserId, request: ClientMsgId) -> ConversationId {
     let mut hasher = blake3::Hasher::new_derive_key("skein group 1");
     hasher.update(&creator.0.to_le_bytes()).update(&request.0.to_le_bytes());
@@ -207,7 +209,7 @@ fn group_of(creator: UserId, request: ClientMsgId) -> ConversationId {
     ConversationId::group(u64::from_le_bytes(number) & (ConversationId::ID_LIMIT - 1))
 }
 
-/// The id of a change that nobody has asked for by itself: of this time, and about this user.
+/// The request id of a server-initiated change, made from the time and the user it concerns.
 fn request_at(now: TimeMs, about: UserId) -> ClientMsgId {
     ClientMsgId(u128::from(now.0) << 80 | 7 << 76 | 2 << 62 | u128::from(about.0))
 }
@@ -219,16 +221,16 @@ fn check_group(id: ConversationId) -> Result<(), Fault> {
     }
 }
 
-/// How many members there are, if the reader may know.
+/// The member count, if the reader may see it.
 fn entitled(state: &Look<'_>, reader: UserId, group: ConversationId) -> Result<u32, Fault> {
     let row = state.member(group, reader).ok_or_else(no_such_conversation)?;
     if row.is_active() { Ok(count(state, group)) } else { Err(not_member()) }
 }
 
-/// Rows of members that are looked at under one lock.
+/// Number of member rows read under one lock.
 const ROWS_PER_LOOK: usize = 1024;
 
-/// Some members of a group, and where the next ones are.
+/// A batch of a group's members, and the cursor for the next.
 struct Run {
     members: Vec<(UserId, Role, SeqId)>,
     next_after: Option<UserId>,
@@ -258,7 +260,7 @@ fn count(state: &Look<'_>, group: ConversationId) -> u32 {
     state.conversation(group).and_then(|row| row.group.as_ref()).map_or(0, |g| g.member_count)
 }
 
-/// How many of these are no members yet.
+/// Number of these users who are not members yet.
 fn more(state: &Look<'_>, group: ConversationId, users: &[UserId]) -> usize {
     users.iter().filter(|user| !state.member(group, **user).is_some_and(MemberRow::is_active)).count()
 }

@@ -1,7 +1,7 @@
-//! Whose a name is.
+//! Resolves names to accounts.
 //!
-//! What always holds: an account is found by its name in any case, and never by one that only looks like it. Before names had looks two
-//! accounts could differ in nothing but the case: there it is the one that is written exactly so.
+//! Invariant: a lookup is case-insensitive, but never matches a name that merely looks similar. Accounts created before
+//! confusable skeletons were introduced may differ only in case, and then the exact spelling wins.
 
 use logstore::id::UserId;
 use sequencer::state::{Look, name_home};
@@ -10,11 +10,11 @@ use super::look::{is_same_name, looks_of};
 use super::{Core, name};
 use crate::{Fault, Limits};
 
-/// Rows that one look at a shard asks for.
+/// Number of rows requested per shard read.
 const ASKED: usize = 256;
 
-/// What an account of this name may have claimed: first what it claims now; the name itself before names had looks, and before they were
-/// normalised as it was given.
+/// The keys that an account with this name may have claimed. The current skeletons come first, then the forms that
+/// older accounts used: the normalized name, and the name as given.
 pub(super) fn claims_of(name: &str, limits: &Limits) -> Vec<String> {
     let kept = name::kept(name, limits);
     let mut claims = looks_of(&kept);
@@ -23,7 +23,7 @@ pub(super) fn claims_of(name: &str, limits: &Limits) -> Vec<String> {
     claims
 }
 
-/// The accounts that have any of these claims, for each list of them.
+/// For each list of claims, returns the accounts that hold any of them.
 pub(super) async fn holders(core: &Core, claims: &[Vec<String>]) -> Result<Vec<Vec<UserId>>, Fault> {
     let mut holders = vec![Vec::new(); claims.len()];
     let all = claims.iter().enumerate().flat_map(|(at, claims)| claims.iter().map(move |claim| (at, claim)));
@@ -37,12 +37,12 @@ pub(super) async fn holders(core: &Core, claims: &[Vec<String>]) -> Result<Vec<V
     Ok(holders)
 }
 
-/// The account that has a claim.
+/// The account that holds a claim.
 pub(super) fn holder(state: &Look<'_>, claim: &str) -> Option<UserId> {
     state.name(claim).filter(|row| row.confirmed).map(|row| row.user)
 }
 
-/// Which of them is called so.
+/// The account among `holders` that has this name.
 pub(super) async fn called(core: &Core, name: &str, holders: &[UserId]) -> Result<Option<UserId>, Fault> {
     let mut same = None;
     for &user in holders {

@@ -1,7 +1,6 @@
-//! Creating many accounts at once: every claim is proposed before any is waited for.
+//! Bulk account creation. All name claims are proposed before any is awaited, and no password is hashed here.
 //!
-//! No password is hashed here. What always holds: an answer `Ok` means that the account exists, and one input has one
-//! answer, in order.
+//! Invariants: there is one result per input, in order. `Ok` means that the account exists.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,13 +17,13 @@ use super::look::{is_same_name, looks_of};
 use super::{Core, EFFECTS_WAIT, name, password, timeout};
 use crate::{Code, Fault};
 
-/// Claims proposed together: some 50 KiB, below an entry's size.
+/// Number of claims per proposal: about 50 KiB, which is below the entry size.
 const CLAIMS_PER_PROPOSAL: usize = 256;
 
-/// How long full queues are asked again.
+/// How long to keep retrying while a queue is full.
 const QUEUE_WAIT: Duration = Duration::from_secs(10);
 
-/// One name on its way to being an account.
+/// A pending claim of one name.
 struct Claim {
     position: usize,
     name: String,
@@ -33,13 +32,13 @@ struct Claim {
 }
 
 impl Claim {
-    /// What is claimed.
+    /// The name table key that is claimed.
     fn claimed(&self) -> &str {
         claimed(&self.name, &self.looks)
     }
 }
 
-/// Creates the accounts (name, PHC string or empty); existing names are answered with their accounts.
+/// Creates accounts from (name, PHC string or empty) pairs. An existing name returns its account.
 pub(super) async fn run(core: &Arc<Core>, accounts: Vec<(String, String)>) -> Vec<Result<UserId, Fault>> {
     let mut answers: Vec<Result<UserId, Fault>> = Vec::with_capacity(accounts.len());
     let mut claims: Vec<Vec<Claim>> = core.sequencer.shards().iter().map(|_| Vec::new()).collect();
@@ -65,7 +64,7 @@ pub(super) async fn run(core: &Arc<Core>, accounts: Vec<(String, String)>) -> Ve
     answers
 }
 
-/// The name that the account gets.
+/// Validates an input and returns the account's normalized name.
 fn check(core: &Core, name: &str, phc: &str) -> Result<String, Fault> {
     let name = name::account(name, &core.limits)?;
     if phc.is_empty() || password::is_phc(phc) {
@@ -109,7 +108,7 @@ async fn import_on(core: Arc<Core>, shard: Arc<Shard>, claims: Vec<Claim>) -> Ve
 type Answer = (usize, Result<UserId, Fault>);
 type Claimed = (Claim, Result<UserId, Fault>);
 
-/// Splits off the names that somebody has already, or is taken for.
+/// Splits off the names that are taken, or confusable with a taken name.
 async fn known(core: &Core, claims: Vec<Claim>) -> (Vec<Answer>, Vec<Claim>) {
     let asked: Vec<Vec<String>> = claims.iter().map(|claim| claims_of(&claim.name, &core.limits)).collect();
     let holders = match holders(core, &asked).await {
@@ -127,7 +126,8 @@ async fn known(core: &Core, claims: Vec<Claim>) -> (Vec<Answer>, Vec<Claim>) {
     (answers, wanted)
 }
 
-/// The account that is called so. The name of a deleted one stays taken, and so does that of a bot: whoever was given it would be read by its owner.
+/// Returns the existing account with this name. The name of a deleted account counts as taken. So does a bot's, because
+/// its owner could read the messages of whoever got that account.
 async fn account_of(core: &Core, name: &str, holders: &[UserId]) -> Result<UserId, Fault> {
     let user = called(core, name, holders).await?.unwrap_or_default();
     let is_person = |state: &Look<'_>, user| {
@@ -138,13 +138,13 @@ async fn account_of(core: &Core, name: &str, holders: &[UserId]) -> Result<UserI
 
 fn propose(shard: &Shard, commands: Vec<Command>) -> oneshot::Receiver<ProposalResult> {
     let (done, reply) = oneshot::channel();
-    // Whoever asked may be gone: nobody is left to tell then.
+    // The caller may be gone.
     let reply_to = move |results| drop(done.send(results));
     shard.propose(Proposal { commands, pipeline: Vec::new(), reply: Box::new(reply_to) });
     reply
 }
 
-/// What became of a claim, asked again while the shard's queue is full.
+/// Resolves a claim's outcome, retrying while the shard's queue is full.
 async fn settle(
     shard: &Shard,
     claim: &Claim,
@@ -158,7 +158,7 @@ async fn settle(
     }
     match result {
         Ok(Outcome::Claimed { user, .. }) => Ok(user),
-        // Somebody registered it meanwhile: then it is an existing name.
+        // It was registered in the meantime, so treat it as an existing name.
         Ok(Outcome::Refused(sequencer::Refusal::NameTaken)) => {
             let row = shard.look(|state, _| state.name(claim.claimed()).map(|row| row.user)).await?;
             row.ok_or_else(|| sequencer::Refusal::NameTaken.into())
@@ -169,16 +169,17 @@ async fn settle(
     }
 }
 
-/// Whether there is only no room at the moment: in the queue, or among the names that wait for their accounts.
+/// Whether the failure is only a temporary lack of room, in the queue or among the claims awaiting their accounts.
 fn is_full(result: &Result<Outcome, Capacity>) -> bool {
     matches!(result, Err(Capacity::QueueFull) | Ok(Outcome::Refused(sequencer::Refusal::LimitReached)))
 }
 
-/// Waits until every claim is confirmed and every account is at its home; gives up quietly, [`created`] tells which are.
+/// Waits until every claim is confirmed and every account exists on its home shard. Returns silently on timeout, and
+/// [`created`] then checks each account.
 async fn wait_until_created(core: &Core, shard: &Shard, users: &[Claimed]) {
     let mut confirmed = 0;
     let look = |state: &Look<'_>| {
-        // Confirmations come about in order: looking on from the first missing one makes each wake-up cheap.
+        // Confirmations arrive roughly in order, so resuming at the first missing one keeps each wakeup cheap.
         let is_there =
             |(claim, user): &Claimed| user.is_err() || state.name(claim.claimed()).is_some_and(|row| row.confirmed);
         while users.get(confirmed).is_some_and(is_there) {
@@ -197,7 +198,7 @@ async fn wait_until_created(core: &Core, shard: &Shard, users: &[Claimed]) {
     }
 }
 
-/// The account, once it exists. Whoever was faster may be called otherwise.
+/// Checks that the account exists and has the requested name. If another claim won, its name may differ.
 async fn created(core: &Core, shard: &Shard, claim: &Claim, user: UserId) -> Result<UserId, Fault> {
     let confirmed = shard.look(|state, _| state.name(claim.claimed()).is_some_and(|row| row.confirmed)).await?;
     let is_it = |state: &Look<'_>| state.user(user).map(|row| row.is_there() && is_same_name(&row.name, &claim.name));
@@ -218,12 +219,12 @@ fn command(claim: &Claim) -> Command {
     }
 }
 
-/// An import of a name is the same request whenever it is repeated.
+/// A deterministic request id for importing a name, which makes retries idempotent.
 fn request_of(name: &str) -> ClientMsgId {
     request_from("skein import 1", name.as_bytes())
 }
 
-/// A request that follows from what is said, and is like none that follows from anything else.
+/// Derives a request id by hashing `said` within `context`, so that different inputs give different ids.
 pub(super) fn request_from(context: &str, said: &[u8]) -> ClientMsgId {
     let mut hasher = blake3::Hasher::new_derive_key(context);
     hasher.update(said);

@@ -1,7 +1,7 @@
-//! Importing into a running cluster: steps on their way into the log, and what is there before the first one.
+//! Live import into a running cluster: proposes import steps, and checks beforehand what already exists.
 //!
-//! What always holds: the steps of one shard are proposed in order, and what was not taken is proposed again from there on; a step that
-//! was taken twice was taken once.
+//! Invariants: a shard's steps are proposed in order, and proposing resumes at the first step that was not accepted.
+//! Steps are idempotent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,35 +15,35 @@ use tokio::time::Instant;
 use super::Core;
 use crate::Fault;
 
-/// How long full queues are asked again: well below what a request may take.
+/// How long to keep retrying while a queue is full. Well below the request timeout.
 const QUEUE_WAIT: Duration = Duration::from_secs(10);
 
-/// Imports, for administrators.
+/// The live import service, for administrators.
 pub struct Imports {
     core: Arc<Core>,
 }
 
-/// What is there of what is to be imported.
+/// The items of an import that already exist.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
     /// Accounts, by id.
     pub users: Vec<(UserId, String)>,
-    /// Names, claimed ones included.
+    /// Taken names, including claims that are not confirmed yet.
     pub names: Vec<(UserId, String)>,
     /// Conversations.
     pub conversations: Vec<FoundConversation>,
 }
 
-/// A conversation that is there.
+/// The state of an existing conversation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundConversation {
-    /// Which.
+    /// The conversation's id.
     pub conversation: ConversationId,
     /// Its newest record; 0: none.
     pub last_seq: SeqId,
-    /// Whether nothing was ever in it, and nothing is being imported into it.
+    /// Whether it has never had records and no import into it is in progress.
     pub is_empty: bool,
-    /// The import that it is of.
+    /// The import it belongs to, if any.
     pub import: Option<Importing>,
 }
 
@@ -52,9 +52,9 @@ impl Imports {
         Imports { core }
     }
 
-    /// Takes steps of an import, those of one shard in order; one answer each.
+    /// Applies import steps, in order within each shard. Returns one result per step.
     pub async fn take(&self, steps: Vec<Import>) -> Vec<Result<(), Fault>> {
-        // Whether a step was taken by any shard, or why not by one.
+        // For each step: whether any shard accepted it, or a shard's error.
         let mut answers: Vec<Result<bool, Fault>> = vec![Ok(false); steps.len()];
         let shards = self.core.sequencer.shards();
         let mut of_shards: Vec<Vec<(usize, Import)>> = shards.iter().map(|_| Vec::new()).collect();
@@ -83,7 +83,7 @@ impl Imports {
         answers.into_iter().map(|answer| answer?.then_some(()).ok_or_else(unknown)).collect()
     }
 
-    /// What is there of these accounts, names and conversations.
+    /// Checks which of these accounts, names and conversations exist.
     pub async fn look(
         &self,
         users: &[UserId],
@@ -114,7 +114,7 @@ impl Imports {
     }
 }
 
-/// Proposes the steps of one shard until each was taken or refused, or time is over.
+/// Proposes one shard's steps until each is accepted or refused, or the deadline passes.
 async fn run(shard: Arc<Shard>, mut steps: Vec<(usize, Import)>, deadline: Instant) -> Vec<(usize, Result<(), Fault>)> {
     let mut answers = Vec::with_capacity(steps.len());
     loop {
@@ -146,7 +146,7 @@ fn answer(result: Result<Outcome, Capacity>) -> Result<(), Fault> {
 
 async fn propose(shard: &Shard, commands: Vec<Command>) -> ProposalResult {
     let (done, reply) = oneshot::channel();
-    // Whoever asked may be gone: nobody is left to tell then.
+    // The caller may be gone.
     let reply_to = move |results| drop(done.send(results));
     shard.propose(Proposal { commands, pipeline: Vec::new(), reply: Box::new(reply_to) });
     reply.await.unwrap_or_default()

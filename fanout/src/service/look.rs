@@ -1,16 +1,19 @@
-//! How names look, so that no two accounts have names that are taken for each other.
+//! Confusable skeletons ("looks") of names, which keep two accounts from having names that look alike.
 //!
-//! `alice`, `ALICE` and a Cyrillic `аӀісе` look as `Alice` does. Unicode's table of confusables says so (UTS #39), asked about names in small
-//! letters, which are the lower case of NFKC as in RFC 8265.
+//! `alice`, `ALICE` and a Cyrillic `аӀісе` all look like `Alice`. This is determined by Unicode's confusables table
+//! (UTS #39), applied to the lowercased NFKC form of a name, as in RFC 8265.
 //!
-//! What always holds: a name is found by the look that it was claimed by. That is in the log and stays as it is, while the table changes from
-//! one version of Unicode to the next: the crate that has it is pinned, and whoever takes a newer one sees to it that both looks are asked for.
+//! Invariant: a name is found by the skeleton under which it was claimed. That is fixed in the log, while the table
+//! changes between Unicode versions. The crate with the table is therefore pinned, and an upgrade must look up both the
+//! old and the new skeleton.
 
 use unicode_normalization::UnicodeNormalization;
 use unicode_security::skeleton;
 
-/// How a name looks, if that is not how it is written: in small letters first, by which it is claimed. In the letters it was given it may be taken
-/// for another one still: `Ian` for `lan`.
+/// Returns a name's skeletons, or none if the name is its own skeleton.
+///
+/// The first is that of the lowercased name, and is the primary claim. The name as given may resemble yet another name,
+/// as `Ian` does `lan`.
 pub fn looks_of(name: &str) -> Vec<String> {
     let as_given: String = skeleton(name).collect();
     let mut looks = vec![in_small_letters(&in_small_letters(name)), in_small_letters(&as_given)];
@@ -23,7 +26,8 @@ pub fn is_same_name(one: &str, other: &str) -> bool {
     folded(one) == folded(other)
 }
 
-/// Asked twice, for a letter may look like another script's capital, which is a small letter then.
+/// The skeleton of the lowercased name. Callers apply it twice, because a letter may map to another script's capital,
+/// which must be lowercased in turn.
 fn in_small_letters(name: &str) -> String {
     skeleton(&folded(name)).collect()
 }

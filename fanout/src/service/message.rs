@@ -19,61 +19,62 @@ use crate::pages::{Budget, newest_first, oldest_first};
 use crate::visible::Visible;
 use crate::{Changes, Code, Fault, Limits, extras};
 
-/// A message as a client hands it over, its place in the pipeline counted by the gateway.
+/// A message submitted by a client, with the pipeline position that the gateway assigned.
 #[derive(Clone, Debug)]
 pub struct Outgoing {
-    /// Where to.
+    /// The destination.
     pub conversation: ConversationId,
     /// Its id.
     pub client_msg_id: ClientMsgId,
-    /// What it is.
+    /// Its record kind.
     pub kind: RecordKind,
     /// Its body.
     pub body: Bytes,
     /// The pipeline's epoch.
     pub epoch: u32,
-    /// Place in (connection, epoch, conversation), from 1.
+    /// Its position within (connection, epoch, conversation), starting at 1.
     pub n: u64,
 }
 
-/// What became of one message.
+/// The outcome of sending one message.
 pub type SendOutcome = Result<Stored, Fault>;
 
-/// What to read.
+/// A history query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryQuery {
-    /// Of which conversation.
+    /// The conversation.
     pub conversation: ConversationId,
-    /// First wanted (newest first: last wanted, 0: the head).
+    /// The seq_id to start at. With `newest_first`, this is the highest one, and 0 means the head.
     pub from: SeqId,
-    /// The other end, inclusive; 0: as far as there is.
+    /// The seq_id to end at, inclusive. 0 means no limit.
     pub to: SeqId,
-    /// Most records; 0: a screenful.
+    /// Maximum number of records. 0 selects the default, about a screenful.
     pub limit: usize,
-    /// Descending.
+    /// Whether to return records in descending order.
     pub newest_first: bool,
 }
 
 /// A page of history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryPage {
-    /// In the order asked for.
+    /// The records, in the requested order.
     pub records: Vec<Record>,
     /// The newest record the reader may see.
     pub head: SeqId,
-    /// Where the next page begins; `None`: complete.
+    /// The start of the next page, or `None` if this is the last.
     pub next_from: Option<SeqId>,
-    /// What has become of those of them that were edited or reacted to.
+    /// The edits and reactions of the messages that have any.
     pub changes: BTreeMap<SeqId, Changes>,
 }
 
-/// Records of a page whose reader does not say how many.
+/// Default number of records per page.
 const PAGE_RECORDS_DEFAULT: usize = 50;
 
-/// Bytes of a page: a quarter of the largest frame a client accepts, so that the record that spends it still fits.
+/// Target size of a page: a quarter of the largest frame a client accepts, so that the record which exceeds it still
+/// fits.
 const PAGE_BYTES: usize = 256 << 10;
 
-/// The rules of messages.
+/// The message service.
 pub struct Messages {
     pub(super) core: Arc<Core>,
     pub(super) sender: Arc<Sender>,
@@ -87,13 +88,14 @@ impl Messages {
         Messages { core, sender, tellings }
     }
 
-    /// Sends messages of one request, each to its shard; messages of one conversation keep their order, refusals included.
-    /// Each has passed [`check_message`].
+    /// Sends one request's messages, each to its shard. A conversation's messages keep their order, including refused
+    /// ones. Each must have passed [`check_message`].
     ///
-    /// `done` is called once, when every message is durable or refused, with one outcome each, in order; on a worker
-    /// of the sequencer, so it must not block. Nothing is allocated per message beyond what the request brought.
+    /// `done` is called once, when every message is durable or refused, with one outcome per message in order. It runs
+    /// on a sequencer worker, so it must not block. Nothing is allocated per message beyond what the request already
+    /// holds.
     ///
-    /// The first message of a 1:1 opens it. Until that is done, what the same connection sends waits behind it.
+    /// The first message of a 1:1 opens it. Until that completes, later sends from the same connection wait.
     pub fn send(&self, sender: UserId, origin: ConnectionId, messages: Vec<Outgoing>, done: send::Done) {
         debug_assert!(
             messages.iter().all(|m| check_message(&self.core.limits, sender, m).is_none()),
@@ -120,7 +122,7 @@ async fn history(core: &Core, reader: UserId, query: HistoryQuery) -> Result<His
     Ok(page)
 }
 
-/// The same page with what its messages said when they were sent, and nothing of what has become of them since.
+/// Like `history`, but returns messages in their original form, without edits or reactions.
 pub(super) async fn as_sent(core: &Core, reader: UserId, query: HistoryQuery) -> Result<HistoryPage, Fault> {
     named(query.conversation)?;
     let shard = core.shard_of(query.conversation);
@@ -151,7 +153,7 @@ fn page_records(limits: &Limits, asked: usize) -> usize {
     if asked == 0 { PAGE_RECORDS_DEFAULT.min(most) } else { asked.min(most) }
 }
 
-/// Gives what was edited its newest content; what does not fit into a page then is left for the next one.
+/// Applies edits to a page's messages. Records that no longer fit are left for the next page.
 pub(super) async fn fold(
     shard: &Shard,
     conversation: ConversationId,
@@ -166,8 +168,8 @@ pub(super) async fn fold(
     Ok(known.fold(shard, conversation, records, PAGE_BYTES).await?)
 }
 
-/// What is wrong with a message whatever the log says, or `None`. Asked before its place in the pipeline is counted: a
-/// message refused here takes no `n`, so it stops nothing that follows.
+/// Validates a message without consulting any state. Call it before assigning a pipeline position: a message refused
+/// here takes no `n`, so it does not block later ones.
 pub fn check_message(limits: &Limits, sender: UserId, message: &Outgoing) -> Option<Fault> {
     if !(RecordKind::TEXT..=RecordKind::FORWARD).contains(&message.kind.plain()) {
         return Some(Fault::new(Code::BadField, "kind: from 1 (text) to 9 (forward)"));
@@ -175,7 +177,7 @@ pub fn check_message(limits: &Limits, sender: UserId, message: &Outgoing) -> Opt
     check_made(limits, sender, message)
 }
 
-/// The same of a message that the server makes for its sender, of whatever kind that is.
+/// Like `check_message`, for a message of any kind that the server builds on the sender's behalf.
 pub(super) fn check_made(limits: &Limits, sender: UserId, message: &Outgoing) -> Option<Fault> {
     let limit = limits.text_bytes;
     let (kind, (extras, content)) = (message.kind.plain(), extras::split(message.kind, &message.body));
@@ -194,7 +196,7 @@ pub(super) fn check_made(limits: &Limits, sender: UserId, message: &Outgoing) ->
     }
 }
 
-/// What is wrong with this many messages in one request, or `None`; asked before any of them is counted.
+/// Validates the number of messages in a request. Call it before assigning any pipeline positions.
 pub fn check_count(limits: &Limits, messages: usize) -> Option<Fault> {
     let most = limits.batch_messages;
     match messages as u64 {
@@ -204,7 +206,7 @@ pub fn check_count(limits: &Limits, messages: usize) -> Option<Fault> {
     }
 }
 
-/// Who may never be written to, whatever the log says.
+/// Rejects destinations that the sender can never write to, regardless of state.
 pub(super) fn check_addressee(sender: UserId, conversation: ConversationId) -> Option<Fault> {
     match conversation.name() {
         None => Some(no_such_conversation()),
@@ -221,7 +223,7 @@ fn wanted(query: &HistoryQuery, visible: &Visible, span_max: u64) -> Result<Visi
     let bad = |what: &str| Err(Fault::new(Code::BadRange, what));
     match () {
         () if low > high_or_head => bad("the range is reversed"),
-        // An end that is left open costs no more than a page.
+        // An open-ended range is allowed, because it costs no more than one page.
         () if query.to != SeqId(0) && high != SeqId(0) && high.0 - low.0 > span_max => bad("the range is too wide"),
         () => Ok(visible.within(low, high_or_head)),
     }

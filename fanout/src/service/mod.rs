@@ -74,35 +74,36 @@ use rates::{ANOTHER_SECOND, Rates};
 pub struct Services {
     /// Names, passwords, sessions.
     pub accounts: Accounts,
-    /// Accounts that programs act for.
+    /// Bots and their API keys.
     pub bots: Bots,
     /// The list, and opening 1:1s.
     pub conversations: Conversations,
-    /// By what users' devices are woken.
+    /// Device registration for push notifications.
     pub devices: Devices,
     /// Groups and their members.
     pub groups: Groups,
-    /// Uploads, and who may have them.
+    /// Uploads and download permissions.
     pub media: Arc<Media>,
     /// Sending and reading.
     pub messages: Messages,
-    /// Profiles, friends, who is blocked, signals.
+    /// Profiles, friends, blocking and signals.
     pub relations: Relations,
     /// Recall, trims, retention, erasure.
     pub removals: Removals,
     /// Importing into this cluster.
     pub imports: Imports,
-    /// Delivered and read.
+    /// Delivery and read receipts.
     pub receipts: Receipts,
 }
 
 impl Services {
-    /// The services over a node's shards. Called inside a runtime: tasks replicate receipts, and finish what another node has left half done.
+    /// Creates the services over a node's shards. Must be called inside a runtime, because it starts tasks that
+    /// replicate receipts and finish work that another node left incomplete.
     pub fn new(sequencer: Arc<Sequencer>, limits: Arc<Limits>) -> Services {
         Services::with_clock(sequencer, limits, Arc::new(SystemClock))
     }
 
-    /// The same by another clock; it only says when sessions end.
+    /// Like `new`, with a custom clock. It does not affect log time.
     pub fn with_clock(sequencer: Arc<Sequencer>, limits: Arc<Limits>, clock: Arc<dyn Clock>) -> Services {
         let (signals, additions) = (Rates::new(limits.user_signals), Rates::new(limits.user_group_adds));
         let confirmations = confirm::Rounds::default();
@@ -126,36 +127,37 @@ impl Services {
         }
     }
 
-    /// Begins to trim what conversations need not keep, from time to time, once. Called inside a runtime.
+    /// Starts the periodic retention sweep. Call it once, inside a runtime.
     pub fn retain_by(&self, policy: RetentionPolicy) {
         self.removals.retain_by(policy);
     }
 
-    /// Has somebody asked about messages before they are appended, once.
+    /// Installs the pre-send hook. Call it once.
     pub fn ask_first(&self, before: BeforeSend) {
         self.messages.sender.ask_first(before);
     }
 
-    /// Passes `delivered` receipts on live through these tails, once; without them receipts are told when replicated.
+    /// Publishes `delivered` receipts immediately through these tails. Without this, they are published once
+    /// replicated. Call it once.
     pub fn pass_receipts_to(&self, tails: Arc<Tails>) {
         self.receipts.pass_on_to(tails);
     }
 }
 
-/// How long a request waits for what other shards have to do for it.
+/// How long a request waits for its effects on other shards.
 const EFFECTS_WAIT: Duration = Duration::from_secs(5);
 
-/// Above this many members receipts are not pushed to the others: they are read on demand.
+/// In larger groups, receipts are not pushed to the other members, who read them on demand.
 const SMALL_GROUP_MEMBERS: u32 = 100;
 
-/// What every service stands on.
+/// State shared by all services.
 struct Core {
     sequencer: Arc<Sequencer>,
     limits: Arc<Limits>,
     clock: Arc<dyn Clock>,
-    /// What users have others told by signals: their own, requests, invitations. By who does.
+    /// Per-user rate limit on actions that send signals to others: custom signals, requests and invitations.
     signals: Rates<UserId>,
-    /// Groups that users make, and requests by which they add members.
+    /// Per-user rate limit on creating groups and adding members.
     additions: Rates<UserId>,
     confirmations: confirm::Rounds,
 }
@@ -165,7 +167,7 @@ impl Core {
         self.sequencer.shard_of(conversation)
     }
 
-    /// The shard of a user's own records.
+    /// A user's home shard, which holds their account.
     fn home_of(&self, user: UserId) -> &Arc<Shard> {
         self.shard_of(ConversationId::system(user))
     }
@@ -178,13 +180,15 @@ impl Core {
         Ok(self.found(self.home_of(user), |state| exists(state, user).then_some(())).await?.is_some())
     }
 
-    /// Those of `users` of whom their homes say so now, each home asked once. What is no user's number is asked about nowhere.
+    /// Filters `users` by a predicate on their home shards, with one linearizable read per shard. Invalid user ids are
+    /// dropped.
     async fn those(&self, users: &[UserId], is_so: impl Fn(&Look<'_>, UserId) -> bool) -> Result<Vec<UserId>, Fault> {
         let users = users.iter().copied().filter(|user| is_user_id(*user));
         self.those_at(users, |user| ConversationId::system(*user), is_so).await
     }
 
-    /// Those of which the shards say so now that own the conversations that `home` gives for them, each shard asked once.
+    /// Filters items by a predicate on the shard that owns each item's `home` conversation, with one linearizable read
+    /// per shard.
     async fn those_at<T: Copy>(
         &self,
         all: impl IntoIterator<Item = T>,
@@ -199,7 +203,8 @@ impl Core {
         Ok(those)
     }
 
-    /// What their homes say of `users`, in the order of these, each home asked once; of whom nothing is said is left out.
+    /// Maps `users` through `say` on their home shards, with one read per shard. Keeps their order, and omits those
+    /// that map to `None`.
     async fn told_of<T>(
         &self,
         users: &[UserId],
@@ -221,7 +226,7 @@ impl Core {
         Ok(told.into_iter().flatten().collect())
     }
 
-    /// All by the shards that own the conversations that `home` gives for them; shards ascend.
+    /// Groups items by the shard that owns each item's `home` conversation, in ascending shard order.
     fn by_shard<T>(
         &self,
         all: impl IntoIterator<Item = T>,
@@ -244,12 +249,12 @@ impl Core {
         }
     }
 
-    /// Counts something that somebody else is to be told by a signal.
+    /// Applies the rate limit to an action that sends a signal to another user.
     fn count_signal(&self, from: UserId) -> Result<(), Fault> {
         self.count(&self.signals, from, "too many signals")
     }
 
-    /// Counts a group that is made, or a request that adds members to one.
+    /// Applies the rate limit to creating a group or adding members.
     fn count_addition(&self, by: UserId) -> Result<(), Fault> {
         self.count(&self.additions, by, "too many groups made, or members added")
     }
@@ -261,7 +266,7 @@ impl Core {
         }
     }
 
-    /// Changes something of a person, at that one's home.
+    /// Proposes a change to a user on their home shard.
     async fn people(&self, user: UserId, change: People) -> Result<(), Fault> {
         if !is_user_id(user) {
             return Err(no_such_user());
@@ -269,7 +274,7 @@ impl Core {
         self.execute(self.home_of(user), Command::People(Box::new(change))).await.map(drop)
     }
 
-    /// Waits until what a shard has asked of others by now is done there.
+    /// Waits until all effects that shard `from` has sent so far to the shards in `to` have been applied there.
     async fn carried(&self, from: &Shard, to: &[ShardId]) -> Result<(), Fault> {
         from.fresh().await?;
         let last: Vec<u64> = from.read(|state, _| to.iter().map(|to| state.last_effect_for(*to)).collect());
@@ -298,12 +303,12 @@ fn exists(state: &Look<'_>, user: UserId) -> bool {
     state.user(user).is_some_and(|row| row.is_there())
 }
 
-/// Whether a number can be a user's.
+/// Whether a number is a valid user id.
 fn is_user_id(user: UserId) -> bool {
     user.0 != 0 && user.0 < ConversationId::ID_LIMIT
 }
 
-/// Version and variant of a UUIDv7; its time is the log's to judge.
+/// Checks the version and variant of a UUIDv7. Its timestamp is checked by apply.
 fn is_uuid_v7(id: ClientMsgId) -> bool {
     (id.0 >> 76) & 0xf == 7 && (id.0 >> 62) & 0b11 == 0b10
 }
@@ -312,12 +317,12 @@ fn check_request(request: ClientMsgId) -> Result<(), Fault> {
     is_uuid_v7(request).then_some(()).ok_or_else(|| Fault::new(Code::BadField, "request_id: not a UUIDv7"))
 }
 
-/// A well-formed conversation id's name, or why there is no such conversation.
+/// Parses a conversation id. A malformed one is "no such conversation".
 fn named(conversation: ConversationId) -> Result<ConversationName, Fault> {
     conversation.name().ok_or_else(no_such_conversation)
 }
 
-/// Said for what does not exist and for what is not the asker's to know of.
+/// The error for both a conversation that does not exist and one that the caller may not see.
 fn no_such_conversation() -> Fault {
     Fault::new(Code::NoSuchConversation, "no such conversation")
 }
@@ -334,18 +339,18 @@ fn timeout(what: &str) -> Fault {
     Fault::later(Code::Timeout, format!("{what} took too long; try again"), Duration::from_millis(200))
 }
 
-/// Whether the other members of a conversation are told as it happens how far a member has read, and that he writes.
+/// Whether a member's read receipts and typing indicators are pushed to the other members.
 pub(crate) fn is_told(state: &Look<'_>, conversation: ConversationId, user: UserId) -> bool {
     is_small(state, conversation) && is_shown(state, conversation, user)
 }
 
-/// Whether the others of a conversation may know what a member does there: of the two of a 1:1 not who may not write to him.
+/// Whether the other members may see a member's activity. In a 1:1, it is hidden from a peer who may not write to them.
 fn is_shown(state: &Look<'_>, conversation: ConversationId, user: UserId) -> bool {
     let Some(ConversationName::Direct(low, _)) = conversation.name() else { return true };
     state.direct_state(conversation).is_none_or(|direct| direct.admits_other(user == low))
 }
 
-/// Whether a conversation has so few members that they are told of each other's doings.
+/// Whether a conversation is small enough for members' activity to be pushed to each other.
 fn is_small(state: &Look<'_>, conversation: ConversationId) -> bool {
     match conversation.name() {
         Some(ConversationName::Group(_)) => {

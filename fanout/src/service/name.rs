@@ -1,19 +1,19 @@
-//! What an account, a group, a user's nickname or a file may be called.
+//! Validation of account names, group titles, nicknames and file names.
 //!
-//! What always holds: a name has nothing that cannot be seen, and no letters of two scripts that are taken for each other. Whether a whole name is
-//! taken for another one is told by its look (`look.rs`).
+//! Invariants: a name has no invisible characters, and an account name does not mix scripts that look alike. Whether a
+//! whole name is confusable with another is decided by its skeleton (`look.rs`).
 
 use sequencer::state::InGroup;
 use unicode_normalization::UnicodeNormalization;
 
 use crate::{Code, Fault, Limits};
 
-/// The form in which a name is kept: as much of it as could be a name.
+/// The stored form of a name: NFKC, truncated to just over the length limit.
 pub(super) fn kept(name: &str, limits: &Limits) -> String {
     name.nfkc().take(limits.name_bytes as usize + 1).collect()
 }
 
-/// The name an account gets that is to be called so, if it may have that.
+/// Normalizes and validates an account name.
 pub(super) fn account(name: &str, limits: &Limits) -> Result<String, Fault> {
     let name = kept(name, limits);
     check_account(&name, limits).map(|()| name)
@@ -35,7 +35,7 @@ fn check_account(name: &str, limits: &Limits) -> Result<(), Fault> {
     }
 }
 
-/// Marks of direction, joiners, fillers, selectors, tags: what makes two names out of one that is seen.
+/// Direction marks, joiners, fillers, variation selectors and tags, which can make different names look identical.
 fn is_invisible(c: char) -> bool {
     matches!(c,
         '\u{ad}' | '\u{34f}' | '\u{61c}' | '\u{115f}' | '\u{1160}' | '\u{17b4}' | '\u{17b5}' | '\u{180b}'..='\u{180f}'
@@ -44,7 +44,8 @@ fn is_invisible(c: char) -> bool {
         | '\u{1d173}'..='\u{1d17a}' | '\u{e0000}'..='\u{e0fff}')
 }
 
-/// Whether what people are shown as a name is all that it seems: nothing in it is unseen, begins a line or turns the direction of reading.
+/// Whether a displayed name is what it appears to be: it has no invisible characters, line breaks or direction
+/// overrides.
 pub(super) fn is_as_seen(name: &str) -> bool {
     let mut before = ' ';
     name.chars().all(|c| {
@@ -54,12 +55,12 @@ pub(super) fn is_as_seen(name: &str) -> bool {
     })
 }
 
-/// Whether something that is not seen by itself is part of the character before it: emoji are made so, and some letters.
+/// Whether an invisible character legitimately extends the one before it, as in emoji sequences and some scripts.
 fn is_part_of(before: char, c: char) -> bool {
     match c {
         '\u{200c}' | '\u{200d}' => !before.is_ascii(),
         '\u{fe00}'..='\u{fe0f}' | '\u{e0100}'..='\u{e01ef}' => !before.is_ascii() || "0123456789#*".contains(before),
-        // Flags of parts of a country.
+        // Emoji flags of country subdivisions.
         '\u{e0020}'..='\u{e007f}' => before == '\u{1f3f4}',
         _ => false,
     }
@@ -77,7 +78,7 @@ fn is_like_latin(c: char) -> bool {
         | '\u{ab70}'..='\u{abbf}')
 }
 
-/// Whether a member may be called so in a group; empty: as everywhere.
+/// Validates a group nickname. Empty means none.
 pub(super) fn check_nickname(nickname: &str) -> Result<(), Fault> {
     let most = InGroup::NICKNAME_BYTES_MAX;
     match () {
@@ -91,7 +92,7 @@ pub(super) fn check_nickname(nickname: &str) -> Result<(), Fault> {
     }
 }
 
-/// Whether a group may have this title.
+/// Validates a group title.
 pub(super) fn check_title(title: &str, limits: &Limits) -> Result<(), Fault> {
     match () {
         () if title.trim().is_empty() => Err(Fault::new(Code::BadName, "a group needs a name")),

@@ -1,8 +1,9 @@
-//! Opening 1:1s, and remembering which are open.
+//! Opening 1:1 conversations, and a cache of those known to be open.
 //!
-//! A 1:1 is opened at its initiator's home; the peer's home and the conversation's own shard follow through the outbox.
-//! What always holds: a 1:1 that is remembered as open is open for ever, so forgetting one costs a look-up and nothing
-//! else.
+//! A 1:1 is opened on its initiator's home shard. The peer's home shard and the conversation's own shard follow through
+//! the outbox.
+//!
+//! Invariant: an open 1:1 stays open forever, so the cache is never stale, and an eviction costs only a lookup.
 
 use logstore::id::{ConversationId, UserId};
 use parking_lot::RwLock;
@@ -12,10 +13,11 @@ use sequencer::{Command, Refusal};
 use super::{Core, EFFECTS_WAIT, no_such_user, timeout};
 use crate::Fault;
 
-/// Open 1:1s remembered: 1 M of 16 bytes each, touched only as they fill. More than one node has active at once.
+/// Cache capacity: 1 M entries of 16 bytes, whose pages are touched only as they fill. More than one node has active at
+/// once.
 const REMEMBERED: usize = 1 << 20;
 
-/// Which 1:1s are known to be open: a table of fixed size, two places for each.
+/// A fixed-size, two-way set-associative cache of open 1:1s.
 pub(super) struct OpenDirects {
     places: RwLock<Vec<u128>>,
 }
@@ -25,7 +27,7 @@ impl OpenDirects {
         OpenDirects { places: RwLock::new(vec![0; REMEMBERED]) }
     }
 
-    /// Whether all of these are known to be open without a read of a file.
+    /// Whether all of these are known to be open, without reading from disk.
     pub fn all_open(&self, core: &Core, directs: impl Iterator<Item = ConversationId>) -> bool {
         let unknown = self.unknown(directs);
         let is_open = |id: &ConversationId| {
@@ -62,7 +64,8 @@ impl OpenDirects {
             return Ok(());
         }
         core.execute(core.home_of(user), Command::OpenDirect { initiator: user, peer }).await?;
-        // Both users exist, so it will open; that a home once said otherwise of a peer who came later means nothing.
+        // Both users exist, so it will open. Ignore an earlier "no such user" from before the peer's account was
+        // created.
         let known = |state: &Look<'_>| state.any_conversation(id).and_then(opened);
         let shard = core.shard_of(id);
         let is_open =
@@ -88,13 +91,13 @@ impl OpenDirects {
         let mut places = self.places.write();
         for id in open {
             let [first, second] = places_of(*id);
-            // The newer one takes the first place; what was there moves over.
+            // The new entry takes the first way, and the previous one moves to the second.
             places[second] = std::mem::replace(&mut places[first], id.0);
         }
     }
 }
 
-/// Whether it is open, or why that is not to be waited for; `None`: not yet.
+/// `Ok` if the 1:1 is open, an error if waiting is pointless, or `None` if it is not open yet.
 fn opened(row: &ConversationRow) -> Option<Result<(), Fault>> {
     match row.direct {
         _ if row.is_importing() => Some(Err(Refusal::Importing.into())),
@@ -103,7 +106,7 @@ fn opened(row: &ConversationRow) -> Option<Result<(), Fault>> {
     }
 }
 
-/// The two neighbouring places of a conversation: one cache line.
+/// A conversation's two cache positions, which share a cache line.
 fn places_of(id: ConversationId) -> [usize; 2] {
     let mixed = (id.0 as u64 ^ (id.0 >> 64) as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let first = (mixed >> 44) as usize;

@@ -1,8 +1,11 @@
-//! Passwords: argon2id in a bounded pool.
+//! Password hashing with argon2id, in a bounded thread pool.
 //!
-//! What always holds: hashes are made by threads of their own, one core's worth fewer than there are, which the system runs when nobody else
-//! wants to: no message waits for a hash unless the cores are full; at most `limits.password_queue` wait, and who has gone meanwhile costs nothing; a look-up of a
-//! name nobody has costs the same as one of a name somebody has.
+//! Invariants:
+//!
+//! - Hashes run on dedicated idle-priority threads, one fewer than there are CPU cores. No message waits for a hash
+//!   unless the cores are saturated.
+//! - At most `limits.password_queue` requests wait, and a cancelled one costs nothing.
+//! - Verifying an unknown name costs the same as verifying a known one.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -18,24 +21,25 @@ use tokio::sync::oneshot;
 use crate::spare::Spare;
 use crate::{Code, Fault, Limits};
 
-/// What somebody is told whom the pool has no place for: about a full queue's worth of hashes.
+/// Retry delay when the queue is full: about the time to hash a full queue.
 const BUSY_RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Ten times what a hash takes. If there was no time to spare for it by then, the cores are full.
+/// Ten times the duration of a hash. If no idle time was available by then, the cores are saturated.
 const SPARED_WITHIN: Duration = Duration::from_millis(250);
-/// While so many wait a thread rests between hashes, for the reason that all long work does ([`crate::give_way()`]).
+/// While this many requests wait, a thread sleeps between hashes, for the same reason as all long work
+/// ([`crate::give_way()`]).
 const RUSH: usize = 4;
 /// About as long as a hash takes.
 const REST: Duration = Duration::from_millis(20);
-/// As `nice` counts: of full cores a ninth of what everybody else gets. With 19 it would be a seventieth, and everybody who signs in would give
-/// up before his hash is made.
+/// The pool's `nice` value. On saturated cores it gets a ninth of a normal thread's share. With 19 it would get a
+/// seventieth, and every sign-in would time out.
 const KINDNESS: i32 = 10;
 
-/// The hash that is verified against when there is none: of a random password nobody knows, made with the parameters
-/// in force (m = 19 MiB, t = 2, p = 1, which is OWASP's minimum and argon2's default).
+/// A dummy hash to verify against when there is no real one. It is of a random, unknown password, with the current
+/// parameters (m = 19 MiB, t = 2, p = 1, which is OWASP's minimum and argon2's default).
 const NOBODYS_PHC: &str =
     "$argon2id$v=19$m=19456,t=2,p=1$c2tlaW4ubm9ib2R5LnNhbHQ$2QmO2jBzXG7l2n4Tq0m1c1VdJm9iG7hQm3d1mYxk0yE";
 
-/// Something a thread does.
+/// A job for a pool thread.
 type Work = Box<dyn FnOnce(&Spare) + Send>;
 
 /// The pool. Its threads end with it.
@@ -44,13 +48,13 @@ pub(super) struct Passwords {
     memory: Arc<Memory>,
 }
 
-/// What hashes have worked in. Memory that is new for each is touched for the first time, 2 MiB at once, and a virtual core does nothing
-/// else meanwhile. When nobody waits only that of one hash is kept.
+/// Reusable argon2 working memory. Fresh memory would page-fault for every hash, 2 MiB at a time, and stall a virtual
+/// core meanwhile. When the queue is empty, only one buffer is kept.
 #[derive(Default)]
 struct Memory(Mutex<Vec<Vec<Block>>>);
 
 impl Memory {
-    /// Whether a password is the one a hash was made of; `None` of a hash that no password has.
+    /// Whether a password matches a hash. `None` if the hash is malformed.
     fn fits(&self, password: &str, hash: &PasswordHash) -> Option<bool> {
         let (salt, expected, params) = (hash.salt.as_ref()?, hash.hash.as_ref()?, Params::try_from(hash).ok()?);
         let algorithm = Algorithm::try_from(hash.algorithm.as_str()).ok()?;
@@ -71,7 +75,7 @@ impl Memory {
 }
 
 impl Passwords {
-    /// A pool that leaves one core to everything else, if there is another.
+    /// Creates a pool that leaves one CPU core free, if there is more than one.
     pub fn new(limits: &Limits) -> Passwords {
         let cores = std::thread::available_parallelism().map_or(1, |n| n.get());
         Passwords::with_threads((cores - 1).max(1), limits)
@@ -80,7 +84,7 @@ impl Passwords {
     fn with_threads(threads: usize, limits: &Limits) -> Passwords {
         let (queue, work) = channel(limits.password_queue.max(1) as usize);
         let (work, memory) = (Arc::new(Mutex::new(work)), Arc::<Memory>::default());
-        // Nodes that share a machine begin at different cores.
+        // Nodes that share a machine start at different cores.
         for core in (std::process::id() as usize % (threads + 1)..).take(threads) {
             let (work, memory) = (Arc::clone(&work), Arc::clone(&memory));
             let started = Spare::start("passwords", core, SPARED_WITHIN).and_then(|spare| {
@@ -93,7 +97,8 @@ impl Passwords {
         Passwords { queue, memory }
     }
 
-    /// [`Code::Busy`] if a password would find no place now: who is turned away need not be looked up first.
+    /// Fails with [`Code::Busy`] if the queue is full, so that a request can be rejected before its account is looked
+    /// up.
     pub fn check_room(&self) -> Result<(), Fault> {
         if self.queue.capacity() == 0 { Err(busy()) } else { Ok(()) }
     }
@@ -108,7 +113,7 @@ impl Passwords {
         })
     }
 
-    /// Whether a password is the one a PHC string was made of. Without one it takes as long and says no.
+    /// Whether a password matches a PHC string. Without one, it takes just as long and returns `false`.
     pub async fn verify(&self, password: &str, phc: Option<String>) -> Result<bool, Fault> {
         let (password, memory) = (password.to_owned(), Arc::clone(&self.memory));
         self.run(move || {
@@ -146,9 +151,9 @@ fn failed() -> Fault {
     Fault::new(Code::Internal, "the password could not be checked")
 }
 
-/// What a thread does until the pool is gone.
+/// A pool thread's loop. Runs until the pool is dropped.
 fn serve(queue: &Mutex<Receiver<Work>>, spare: &Spare, memory: &Memory) {
-    // Linux keeps this by thread; where it cannot be had, hashes compete.
+    // Linux sets priority per thread. Where that is unavailable, hashing competes with other work.
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::setpriority_process(Some(rustix::thread::gettid()), KINDNESS) {
         tracing::warn!(%error, "hashing passwords may delay messages: its priority could not be lowered");
@@ -168,11 +173,11 @@ fn serve(queue: &Mutex<Receiver<Work>>, spare: &Spare, memory: &Memory) {
     }
 }
 
-/// Most memory (KiB) and passes one verification may take: an imported hash decides what every later login costs.
+/// Maximum memory (KiB) and passes of an imported hash, which determines the cost of every later login.
 const IMPORTED_MEMORY_KIB_MAX: u32 = 64 << 10;
 const IMPORTED_PASSES_MAX: u32 = 8;
 
-/// Whether a string can be kept as an account's password hash.
+/// Whether a string is acceptable as an account's password hash.
 pub(super) fn is_phc(phc: &str) -> bool {
     let Ok(hash) = PasswordHash::new(phc) else { return false };
     let affordable = Params::try_from(&hash)
@@ -180,7 +185,7 @@ pub(super) fn is_phc(phc: &str) -> bool {
     hash.algorithm.as_str() == "argon2id" && hash.hash.is_some() && affordable
 }
 
-/// Whether a password's length is within the table's.
+/// Checks a password's length against the configured limits.
 pub(super) fn check_length(password: &str, limits: &Limits) -> Result<(), Fault> {
     let range = limits.password_bytes_min..=limits.password_bytes;
     if range.contains(&(password.len() as u64)) {

@@ -1,6 +1,7 @@
-//! Profiles, friends, who is blocked, who may write to whom, and signals.
+//! Profiles, friendships, blocking, messaging permissions and signals.
 //!
-//! What always holds: what is answered is in force: the shards of the 1:1s concerned have heard of it.
+//! Invariant: a change is in effect by the time it is acknowledged, because the shards of the affected 1:1s have
+//! already been notified.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -16,58 +17,59 @@ use super::{Core, check_request, is_user_id, name, no_such_user};
 use crate::row::peer_of;
 use crate::{Code, Fault};
 
-/// The rules of people among each other.
+/// The service for relationships between users.
 pub struct Relations {
     core: Arc<Core>,
 }
 
-/// What everybody may know of a user.
+/// A user's public information.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Card {
-    /// Who.
+    /// The contact's user id.
     pub user: UserId,
     /// The account's name.
     pub name: String,
-    /// What the user tells of himself.
+    /// The user's profile.
     pub profile: Profile,
-    /// Whose bot it is, if it is one.
+    /// The owner, if this user is a bot.
     pub bot_of: Option<UserId>,
 }
 
-/// Somebody else, as a user sees him.
+/// A contact, as seen by the user who has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContactView {
-    /// Who.
+    /// The contact's user id.
     pub user: UserId,
     /// Whether they are friends.
     pub friendship: Friendship,
-    /// Whether that one is blocked.
+    /// Whether the contact is blocked.
     pub is_blocked: bool,
-    /// What the user calls him.
+    /// The user's own name for the contact.
     pub remark: String,
-    /// Whether he is one of those that matter most to the user.
+    /// Whether the user has starred the contact.
     pub is_starred: bool,
-    /// What the user sorts him under, ascending.
+    /// The tags the user has given the contact, in ascending order.
     pub tags: Vec<String>,
-    /// What came with an open request.
+    /// The greeting sent with a pending friend request.
     pub greeting: String,
-    /// Since when they are friends, or one of them wants to be.
+    /// When the friendship began or the request was made.
     pub since: TimeMs,
 }
 
-/// Which of a user's contacts are asked for: all, unless more is said.
+/// A filter on a user's contacts. The default matches all of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WantedContacts<'a> {
-    /// Only those that are blocked.
+    /// Only blocked contacts.
     pub blocked: bool,
-    /// Only those that are starred.
+    /// Only starred contacts.
     pub starred: bool,
-    /// Only those with this tag; empty: whatever they have.
+    /// Only contacts with this tag. If empty, tags are ignored.
     pub tag: &'a str,
 }
 
 impl WantedContacts<'_> {
-    /// Whether it asks by what the user has marked. Such a list is always whole: who knows an older one is not told who is in it no more.
+    /// Whether this filters by star or tag. Such a list is always returned in full, because a delta would not tell the
+    /// client which contacts no longer match.
     fn asks_for_marked(&self) -> bool {
         self.starred || !self.tag.is_empty()
     }
@@ -78,26 +80,27 @@ impl WantedContacts<'_> {
     }
 }
 
-/// Some of a user's contacts.
+/// A page of a user's contacts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContactPage {
     /// In order of user id.
     pub contacts: Vec<ContactView>,
-    /// `None`: complete.
+    /// The cursor for the next page, or `None` if this is the last one.
     pub next_after: Option<UserId>,
-    /// To ask from next time: what changes later has a higher index.
+    /// The index to pass as `since` next time. Later changes have a higher index.
     pub as_of: LogIndex,
-    /// Contacts that were told before and are not here may be gone: it is a list of all.
+    /// Whether this is a full list rather than a delta. If so, previously reported contacts that are missing from it
+    /// may have been removed.
     pub is_whole: bool,
 }
 
-/// A page of contacts ends soon after this many bytes: five thousand friends with short remarks are one.
+/// A page of contacts ends soon after this many bytes. 5,000 friends with short remarks fit in one page.
 pub(super) const PAGE_CONTACTS_BYTES: usize = 512 << 10;
-/// What a contact takes of it beside its texts, generously.
+/// A generous estimate of a contact's size in a page, excluding its text fields.
 const CONTACT_BYTES: usize = 40;
-/// 1:1s that are told anew in one command: some 16 KiB of effects.
+/// The number of 1:1s whose write permissions are refreshed by one command. This yields about 16 KiB of effects.
 const GRANTS: usize = 256;
-/// Longest name that an application gives a kind of signal.
+/// The maximum length of an application-defined signal name.
 pub(super) const SIGNAL_NAME_BYTES: usize = 64;
 
 impl Relations {
@@ -105,7 +108,7 @@ impl Relations {
         Relations { core }
     }
 
-    /// What users tell of themselves; unknown ones are absent. At most `limits.find_users` are asked for.
+    /// Returns the public information of `users`, omitting unknown ones. At most `limits.find_users` may be requested.
     pub async fn cards(&self, users: &[UserId]) -> Result<Vec<Card>, Fault> {
         let card = |state: &Look<'_>, user: UserId| {
             let row = state.user(user).filter(|row| row.is_there())?;
@@ -116,7 +119,7 @@ impl Relations {
         self.core.told_of(users, card).await
     }
 
-    /// Says what a user tells of himself from now on.
+    /// Sets a user's profile.
     pub async fn set_profile(&self, user: UserId, profile: Profile) -> Result<(), Fault> {
         check_text("a profile", profile.len(), self.core.limits.profile_bytes)?;
         if !name::is_as_seen(&profile.nickname) {
@@ -125,7 +128,8 @@ impl Relations {
         self.core.people(user, People::SetProfile { user, profile }).await
     }
 
-    /// Those of the pairs (user, other) in which the other one sees whether the user is there: whom he lets, and he himself.
+    /// Returns the (user, viewer) pairs in which the viewer may see the user's presence. That is the case if the user
+    /// allows it or the viewer is the user.
     pub async fn seen(&self, pairs: Vec<(UserId, UserId)>) -> Result<Vec<(UserId, UserId)>, Fault> {
         let is_seen = |state: &Look<'_>, (user, by): (UserId, UserId)| {
             let person = state.user(user).and_then(|row| row.person.as_ref());
@@ -134,7 +138,7 @@ impl Relations {
         self.core.those_at(pairs, |(user, _)| ConversationId::system(*user), is_seen).await
     }
 
-    /// Whether a user has blocked somebody.
+    /// Whether `user` has blocked `other`.
     pub async fn has_blocked(&self, user: UserId, other: UserId) -> Result<bool, Fault> {
         let has_blocked = |state: &Look<'_>| {
             let person = state.user(user).and_then(|row| row.person.as_ref());
@@ -143,7 +147,7 @@ impl Relations {
         Ok(self.core.home_of(user).look(|state, _| has_blocked(state)).await?)
     }
 
-    /// Who may write to a user, and who sees whether he is there.
+    /// Returns a user's settings for who may message them and who may see their presence.
     pub async fn policy(&self, user: UserId) -> Result<(WhoMayWrite, WhoSees), Fault> {
         let policy = self.core.found(self.core.home_of(user), |state| {
             let person = state.user(user)?.person();
@@ -152,24 +156,24 @@ impl Relations {
         policy.await?.ok_or_else(no_such_user)
     }
 
-    /// Says who sees whether a user is there.
+    /// Sets who may see a user's presence.
     pub async fn set_seen_by(&self, user: UserId, by: WhoSees) -> Result<(), Fault> {
         self.core.people(user, People::SetSeenBy { user, by }).await
     }
 
-    /// Says who may write to a user; in force everywhere when this returns.
+    /// Sets who may message a user. The policy is in effect on all shards when this returns.
     pub async fn set_policy(&self, user: UserId, policy: WhoMayWrite) -> Result<(), Fault> {
         self.core.people(user, People::SetPolicy { user, policy }).await?;
         grant_anew(&self.core, user).await
     }
 
-    /// Disables an account, enables it again, or deletes it.
+    /// Disables, re-enables or deletes an account.
     pub async fn set_standing(&self, user: UserId, standing: Standing) -> Result<(), Fault> {
         self.core.people(user, People::SetStanding { user, standing }).await?;
         grant_anew(&self.core, user).await
     }
 
-    /// Takes a step to or from a friendship, and gives what has come of it.
+    /// Applies a friendship action, such as requesting, accepting or withdrawing, and returns the resulting contact.
     pub async fn befriend(&self, user: UserId, peer: UserId, step: FriendStep) -> Result<ContactView, Fault> {
         self.check_peer(user, peer)?;
         if let FriendStep::Ask(greeting) = &step {
@@ -191,23 +195,23 @@ impl Relations {
         done.map_err(|fault| if fault.code == Code::BadRange { no_request() } else { fault })?;
         let direct = self.core.shard_of(ConversationId::direct(user, peer)).id();
         self.core.carried(low, &[high.id(), direct]).await?;
-        // Should there have been no place after all, that comes back.
+        // If the other side had no room after all, this waits for its rejection to come back.
         self.core.carried(high, &[low.id(), direct]).await?;
         self.contact(user, peer).await
     }
 
-    /// Calls a contact by another name.
+    /// Sets the user's own name for a contact.
     pub async fn set_remark(&self, user: UserId, peer: UserId, remark: String) -> Result<ContactView, Fault> {
         check_text("a remark", remark.len(), self.core.limits.greeting_bytes)?;
         self.set_contact(user, peer, ContactChange::Remark(remark)).await
     }
 
-    /// Whether a contact is one of those that matter most to the user.
+    /// Stars or unstars a contact.
     pub async fn star(&self, user: UserId, peer: UserId, starred: bool) -> Result<ContactView, Fault> {
         self.set_contact(user, peer, ContactChange::Star(starred)).await
     }
 
-    /// Sorts a contact under these tags, and no others.
+    /// Replaces a contact's tags.
     pub async fn tag(&self, user: UserId, peer: UserId, tags: &[String]) -> Result<ContactView, Fault> {
         let most = Contact::TAGS_MAX;
         let tags: BTreeSet<&str> = tags.iter().map(|tag| tag.trim()).collect();
@@ -223,14 +227,15 @@ impl Relations {
         self.set_contact(user, peer, ContactChange::Tag(tags.into_iter().map(str::to_owned).collect())).await
     }
 
-    /// Blocks somebody, or does so no more; in force when this returns. Who is blocked is not asked for friendship any more: he could accept.
+    /// Blocks or unblocks a peer. The change is in effect when this returns. Blocking also withdraws a pending friend
+    /// request to the peer, who could otherwise still accept it.
     pub async fn block(&self, user: UserId, peer: UserId, block: bool) -> Result<ContactView, Fault> {
         let contact = self.set_contact(user, peer, ContactChange::Block(block)).await?;
         if !block || contact.friendship != Friendship::Asked {
             return Ok(contact);
         }
         match self.befriend(user, peer, FriendStep::Withdraw).await {
-            // He has accepted before the block was answered.
+            // The peer accepted before the block was acknowledged.
             Err(fault) if fault.code == Code::NoRequest => self.contact(user, peer).await,
             withdrawn => withdrawn,
         }
@@ -247,8 +252,8 @@ impl Relations {
         self.contact(user, peer).await
     }
 
-    /// Contacts above `after` that changed after an index, `limit` of them at most (0: as many as a page takes). From 0 on: those of whom
-    /// there is something to say, as far as they are wanted.
+    /// Returns up to `limit` contacts with ids above `after` that changed after index `since`. A `limit` of 0 means as
+    /// many as fit in a page. If `since` is 0, returns all non-blank contacts that match `wanted`.
     pub async fn contacts(
         &self,
         user: UserId,
@@ -271,7 +276,7 @@ impl Relations {
         seen.await?.ok_or_else(no_such_user)
     }
 
-    /// Tells a user something that an application has defined; gives the record's place in that one's system log.
+    /// Sends an application-defined signal to a user. Returns the record's seq_id in the recipient's system log.
     pub async fn signal(
         &self,
         from: UserId,
@@ -295,13 +300,13 @@ impl Relations {
         }
     }
 
-    /// The first signal that a user has not read.
+    /// Returns the seq_id of a user's first unread signal.
     pub async fn first_unread(&self, user: UserId) -> Result<SeqId, Fault> {
         let read = |state: &Look<'_>| state.member(ConversationId::system(user), user).map(|member| member.read.next());
         Ok(self.core.home_of(user).look(|state, _| read(state)).await?.unwrap_or_default())
     }
 
-    /// How many others ask a user for friendship and have no answer.
+    /// Returns the number of unanswered friend requests a user has received.
     pub async fn open_requests(&self, user: UserId) -> Result<u32, Fault> {
         let open = |state: &Look<'_>| {
             let (row, now) = (state.user(user)?, state.time());
@@ -319,7 +324,7 @@ impl Relations {
         }
     }
 
-    /// Whether the other one has a place for a request.
+    /// Checks that the peer has room for another friend request.
     async fn check_place(&self, user: UserId, peer: UserId) -> Result<(), Fault> {
         let has_place =
             |state: &Look<'_>| state.user(peer).is_none_or(|row| row.person().has_place_for(user, state.time()));
@@ -348,10 +353,12 @@ impl Relations {
     }
 }
 
-/// Has all 1:1s of a user told who may write there. Nothing of what his home has listed as unfinished by now is left to do then.
+/// Refreshes the write permissions of all of a user's 1:1s. This completes everything the user's home shard has listed
+/// as unfinished so far.
 ///
-/// One that is being opened now may have been told what held before and not be found among the user's yet. So all that shards ask
-/// of each other is waited for first, twice, for opening one takes two steps.
+/// A 1:1 that is being opened concurrently may have received the old permissions and not yet be listed among the user's
+/// conversations. So this first waits for all pending cross-shard effects. It waits twice because opening a 1:1 takes
+/// two steps.
 pub(super) async fn grant_anew(core: &Core, user: UserId) -> Result<(), Fault> {
     let shards = core.sequencer.shards();
     let all: Vec<ShardId> = shards.iter().map(|shard| shard.id()).collect();
@@ -372,7 +379,7 @@ pub(super) async fn grant_anew(core: &Core, user: UserId) -> Result<(), Fault> {
     core.carried(core.home_of(user), &all).await
 }
 
-/// With whom a user has 1:1s.
+/// Returns the peers with whom a user has 1:1s.
 fn peers_in(state: &Look<'_>, user: UserId) -> Vec<UserId> {
     let conversations = state.conversations_of(user).into_iter().map(|(id, _)| id);
     let directs = conversations.filter(|id| matches!(id.name(), Some(ConversationName::Direct(..))));
@@ -387,11 +394,11 @@ fn page(
     wanted: WantedContacts<'_>,
 ) -> Option<ContactPage> {
     let (person, now) = (state.user(user)?.person(), state.time());
-    // What is yet to come was said in a history that is over.
+    // An index in the future must come from a previous log history.
     let is_whole = wanted.asks_for_marked() || since <= person.forgotten || since > state.applied();
     let is_asked_for = |contact: &Contact| match () {
         () if is_whole => !contact.is_blank(now) && wanted.include(contact),
-        // A request that is over has changed since, though nothing was written of it.
+        // An expired request counts as changed, even though nothing was written when it expired.
         () => contact.changed_at > since || contact.friendship_at(now) != contact.friendship,
     };
     let further = person.contacts.range((Bound::Excluded(after), Bound::Unbounded));
@@ -407,7 +414,7 @@ fn page(
     Some(ContactPage { contacts, next_after, as_of: state.applied(), is_whole })
 }
 
-/// Of who is blocked it is not shown what he asks for.
+/// Builds the user's view of a contact. Friend requests from blocked users are hidden.
 fn view(user: UserId, contact: &Contact, now: TimeMs) -> ContactView {
     let friendship = match contact.friendship_at(now) {
         Friendship::Invited if contact.is_blocked => Friendship::Nothing,

@@ -1,4 +1,4 @@
-//! What a user keeps of a conversation for himself. Each may be asked for again: it is so already then.
+//! A user's private settings for a conversation. Every operation is idempotent.
 
 use logstore::id::{ConversationId, Ordinal, SeqId, UserId};
 use sequencer::state::PersonalRow;
@@ -8,27 +8,27 @@ use super::{Conversations, named};
 use crate::{Code, Fault};
 
 impl Conversations {
-    /// Pins, mutes, puts away, marks as unread.
+    /// Pins, mutes or archives a conversation, or marks it as unread.
     pub async fn mark(&self, user: UserId, conversation: ConversationId, new: NewMarks) -> Result<(), Fault> {
         self.keep(user, conversation, PersonalChange::Mark(new)).await
     }
 
-    /// Nothing up to a record is shown to the user any more.
+    /// Hides all records up to and including `upto` from the user.
     pub async fn clear(&self, user: UserId, conversation: ConversationId, upto: SeqId) -> Result<(), Fault> {
         let shard = self.core.shard_of(conversation);
         shard.fresh().await?;
         let last = shard.history(conversation, upto, upto, 1, usize::MAX).await?;
-        // Of a record that was trimmed the floor's ordinal counts, which is not below its own.
+        // For a trimmed record the floor's ordinal is used, which is at least the record's own.
         let ordinal = last.first().map_or(Ordinal(0), |record| record.head.ordinal);
         self.keep(user, conversation, PersonalChange::Clear { upto, ordinal }).await
     }
 
-    /// A record is not shown to the user any more.
+    /// Hides one record from the user.
     pub async fn hide(&self, user: UserId, conversation: ConversationId, seq: SeqId) -> Result<(), Fault> {
         self.keep(user, conversation, PersonalChange::Hide(seq)).await
     }
 
-    /// The user has begun to write something; nothing, if it is empty.
+    /// Saves the user's draft. Empty text removes it.
     pub async fn keep_draft(&self, user: UserId, conversation: ConversationId, text: String) -> Result<(), Fault> {
         let most = PersonalRow::DRAFT_BYTES_MAX;
         if text.len() > most {

@@ -1,4 +1,4 @@
-//! Messages that a group keeps in sight.
+//! Pinned messages in groups.
 
 use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
@@ -8,7 +8,7 @@ use super::{Messages, check_request, named};
 use crate::Fault;
 
 impl Messages {
-    /// Pins a message in its group, or takes the pin away. Gives the record that says so; 0 if it was so already.
+    /// Pins or unpins a message in its group. Returns the seq_id of the record of the change, or 0 if nothing changed.
     pub async fn pin(
         &self,
         user: UserId,
@@ -18,7 +18,7 @@ impl Messages {
     ) -> Result<SeqId, Fault> {
         named(conversation)?;
         check_request(request)?;
-        // Only what is a message is pinned; a pin is taken away whatever has become of the message.
+        // Only an existing message can be pinned. Unpinning works whatever has happened to the message.
         if is_pinned && let Err(fault) = self.message(user, conversation, seq).await {
             let change = MessageName { conversation, sender: user, id: request };
             return self.as_before(change, RecordKind::GROUP_EDITED, fault).await;

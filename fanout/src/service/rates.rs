@@ -1,5 +1,5 @@
-//! How many messages a conversation takes of this node in a second, and how many signals somebody sends by it: what is shouted into, or who
-//! shouts, does not take the others' share of a shard.
+//! Per-second rate limits on this node, for messages per conversation and signals per sender. They keep a flooded
+//! conversation or a noisy sender from using up everyone else's share of a shard.
 
 use std::hash::Hash;
 use std::time::Duration;
@@ -9,12 +9,12 @@ use logstore::id::TimeMs;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-/// When who has had enough is served again.
+/// The retry delay given to a rate-limited client.
 pub(super) const ANOTHER_SECOND: Duration = Duration::from_secs(1);
-/// A shard takes half of that.
+/// A limit this high counts as no limit. A shard can only handle half of it.
 const MORE_THAN_ANY_TAKES: u64 = 1_000_000;
 
-/// What was taken in the second that runs, by whom it is counted for: as many entries as a second has messages.
+/// Counts for the current second, by key. It holds at most one entry per message in that second.
 pub(super) struct Rates<K> {
     most: u64,
     second: Mutex<Second<K>>,
@@ -26,17 +26,18 @@ struct Second<K> {
 }
 
 impl<K: Copy + Eq + Hash> Rates<K> {
-    /// At most so many a second.
+    /// Creates a limiter that allows `most` per second for each key.
     pub fn new(most: u64) -> Rates<K> {
         Rates { most, second: Mutex::new(Second { number: 0, taken: HashMap::new() }) }
     }
 
-    /// Whether anybody could reach the limit.
+    /// Whether the limit is low enough to be reachable.
     pub fn has_limit(&self) -> bool {
         self.most < MORE_THAN_ANY_TAKES
     }
 
-    /// Counts what a request brings, each for somebody; gives those who have had enough by now, whose part of this request is to be refused.
+    /// Counts a request's items against their keys. Returns the keys that are now over the limit. Their items in this
+    /// request must be rejected.
     pub fn count(&self, now: TimeMs, to: impl Iterator<Item = K>) -> SmallVec<[K; 1]> {
         let mut over = SmallVec::new();
         let mut second = self.second.lock();

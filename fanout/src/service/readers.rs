@@ -1,7 +1,7 @@
-//! Who has received and read a message: counted over the members' cursors when somebody asks.
+//! Delivery and read status of a message, computed on demand from the members' cursors.
 //!
-//! In 1:1s and small groups everybody is told as cursors move; in large ones that would be a message for each member and message. Who does not
-//! let the reader write looks to him as if he had received nothing.
+//! In 1:1s and small groups, cursor moves are pushed to all members. In large groups that would cost one notification
+//! per member per message. A member who does not allow the requester to message them appears to have received nothing.
 
 use logstore::id::{ConversationId, SeqId, UserId};
 use sequencer::state::{Look, MemberRow};
@@ -9,43 +9,43 @@ use sequencer::state::{Look, MemberRow};
 use super::{Core, is_shown, no_such_conversation, not_member};
 use crate::{Code, Fault};
 
-/// Members of a page whose reader does not say how many, and the most there are in one.
+/// The default page size in members, followed by the maximum.
 const PAGE_DEFAULT: usize = 100;
 pub(super) const PAGE_MAX: usize = 1000;
-/// Rows of members that are looked at under one lock.
+/// The number of member rows scanned per lock acquisition.
 const ROWS_PER_LOOK: usize = 1024;
 
-/// What is asked of a message's readers.
+/// A query for a message's readers.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadersQuery {
-    /// Where the message is.
+    /// The message's conversation.
     pub conversation: ConversationId,
-    /// Its place.
+    /// The message's seq_id.
     pub seq: SeqId,
     /// List those who have not read it, instead of those who have.
     pub without: bool,
-    /// List members above this one.
+    /// List only members with ids above this one.
     pub after: UserId,
-    /// Members to list; 0: a page.
+    /// The maximum number of members to list, or 0 for the default page size.
     pub limit: usize,
 }
 
-/// The other members who see a message.
+/// The status of a message among the other members who can see it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadersPage {
-    /// How many there are.
+    /// The number of those members.
     pub members: u32,
-    /// So many have received it.
+    /// The number who have received it.
     pub delivered: u32,
-    /// So many have read it.
+    /// The number who have read it.
     pub read: u32,
-    /// Some of them, in order of user id.
+    /// One page of them, in order of user id.
     pub listed: Vec<UserId>,
-    /// `None`: complete.
+    /// The cursor for the next page, or `None` if this is the last one.
     pub next_after: Option<UserId>,
 }
 
-/// Counts all of them, and lists some.
+/// Counts all of a message's readers and lists one page of them.
 pub(super) async fn of_message(core: &Core, reader: UserId, query: ReadersQuery) -> Result<ReadersPage, Fault> {
     let shard = core.shard_of(query.conversation);
     shard.look_fresh(|state, _| check(state, reader, &query)).await??;
@@ -69,7 +69,7 @@ pub(super) async fn of_message(core: &Core, reader: UserId, query: ReadersQuery)
     Ok(page)
 }
 
-/// Who sees a message may ask who has read it.
+/// Checks that the requester can see the message, which is all it takes to query its readers.
 fn check(state: &Look<'_>, reader: UserId, query: &ReadersQuery) -> Result<(), Fault> {
     let member = state.member(query.conversation, reader).ok_or_else(no_such_conversation)?;
     let conversation = state.conversation(query.conversation).ok_or_else(no_such_conversation)?;
@@ -82,7 +82,7 @@ fn check(state: &Look<'_>, reader: UserId, query: &ReadersQuery) -> Result<(), F
     }
 }
 
-/// What a member has done with a message.
+/// A member's delivery and read status for a message.
 #[derive(Clone, Copy, Default)]
 struct Cursors {
     has_received: bool,
@@ -90,7 +90,7 @@ struct Cursors {
 }
 
 impl Cursors {
-    /// `None` for who does not see it.
+    /// Returns `None` if the member cannot see the message.
     fn at(row: &MemberRow, seq: SeqId) -> Option<Cursors> {
         let has_read = row.read >= seq;
         row.sees(seq).then_some(Cursors { has_received: has_read || row.delivered >= seq, has_read })

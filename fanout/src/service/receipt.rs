@@ -1,8 +1,12 @@
-//! Delivered and read cursors: noted at once, passed on live, replicated merged.
+//! Delivered and read cursors. Moves are buffered immediately, forwarded live, and replicated in merged batches.
 //!
-//! What always holds: a noted cursor is at or below the newest record its user sees, and of several only the highest is
-//! kept, so what waits is bounded by who has something to say, not by how often it is said. `read` waits a second at
-//! most, `delivered` five: losing that much in a crash shows a message as unread once more, nothing else.
+//! Invariants:
+//!
+//! - A buffered cursor is at or below the newest record its user can see.
+//! - Only the highest of several moves is kept, so the buffer is bounded by the number of members with a pending move
+//!   rather than by the number of moves.
+//! - `read` is buffered for at most 1 s and `delivered` for at most 5 s. Losing that much in a crash only makes a
+//!   message show as unread again.
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -27,16 +31,16 @@ use crate::{Code, Fault};
 /// How often read cursors are replicated.
 const READ_EVERY: Duration = Duration::from_secs(1);
 
-/// Delivered cursors are replicated with every fifth round.
+/// Delivered cursors are replicated every fifth round.
 const ROUNDS_PER_DELIVERED: u64 = 5;
 
-/// Cursors that wait on one shard at most: some 6 MiB. Beyond it the client is told to come back.
+/// The maximum number of buffered cursors per shard, about 6 MiB. Beyond that, clients are told to retry later.
 const PENDING_MAX: usize = 1 << 16;
 
-/// Moves in one command: below an entry's 64 KiB.
+/// The maximum number of moves per command, which keeps it below the 64 KiB entry size.
 const MOVES_PER_COMMAND: usize = 1000;
 
-/// The rules of receipts.
+/// The receipt service.
 pub struct Receipts {
     inner: Arc<Inner>,
 }
@@ -44,17 +48,17 @@ pub struct Receipts {
 struct Inner {
     core: Arc<Core>,
     pending: Vec<(ShardId, Mutex<Pending>)>,
-    /// Told when so much waits that the next round should not.
+    /// Notified when the buffer is so full that the next round should start early.
     crowded: Arc<Notify>,
     tails: OnceLock<Arc<Tails>>,
     badges: OnceLock<Arc<Mutex<Badges>>>,
 }
 
-/// Cursors of one shard that are not replicated yet.
+/// One shard's cursors that have not been replicated yet.
 #[derive(Default)]
 struct Pending {
     cursors: HashMap<Reader, Noted>,
-    /// How many of them have a read cursor: a round with none of them takes nothing.
+    /// The number of entries with a read cursor. If it is 0, a read-only round has nothing to take.
     reads: usize,
 }
 
@@ -62,14 +66,14 @@ struct Pending {
 struct Noted {
     delivered: SeqId,
     read: SeqId,
-    /// `None`: the record is sealed, and its ordinal is read before the move is proposed.
+    /// `None` if the record is sealed. Its ordinal is then read before the move is proposed.
     read_ordinal: Option<Ordinal>,
 }
 
 /// A member of a conversation.
 type Reader = (ConversationId, UserId);
 
-/// Which of its two cursors a user moves.
+/// The cursor that a user is moving.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Which {
     Delivered,
@@ -77,7 +81,7 @@ enum Which {
 }
 
 impl Receipts {
-    /// Starts the task that replicates; it ends with the last handle.
+    /// Starts the replication task, which ends when the last handle is dropped.
     pub(super) fn start(core: Arc<Core>) -> Receipts {
         let pending = core.sequencer.shards().iter().map(|shard| (shard.id(), Mutex::default())).collect();
         let crowded = Arc::new(Notify::new());
@@ -93,12 +97,14 @@ impl Receipts {
         }
     }
 
-    /// Whoever reads something is noted there from now on, once: phones may show what he has read.
+    /// Reports reads to `badges` from now on, because the reader's phones may still show those messages. Only the first
+    /// call has an effect.
     pub(crate) fn tell_of_reads(&self, badges: Arc<Mutex<Badges>>) {
         let _ = self.inner.badges.set(badges);
     }
 
-    /// The user has received up to these; replicated lazily (within 5 s), merged. One result per cursor that is refused: (position, why).
+    /// Advances the user's delivered cursors. The moves are merged and replicated lazily, within 5 s. Returns
+    /// (position, reason) for each rejected move.
     pub async fn delivered(&self, user: UserId, moves: &[(ConversationId, SeqId)]) -> Vec<(u32, Fault)> {
         let mut passed: Vec<(ShardId, SmallVec<[CursorMoved; 4]>)> = Vec::new();
         let passing = |shard, cursor| match passed.iter_mut().find(|(id, _)| *id == shard) {
@@ -112,12 +118,13 @@ impl Receipts {
         refused
     }
 
-    /// The user has read up to these; replicated merged, one command a shard and second. Returns when noted, before it is durable.
+    /// Advances the user's read cursors. The moves are merged into one command per shard per second. Returns once they
+    /// are buffered, before they are durable.
     pub async fn read(&self, user: UserId, moves: &[(ConversationId, SeqId)]) -> Vec<(u32, Fault)> {
         self.inner.note_all(user, moves, Which::Read, |_, _| ()).await
     }
 
-    /// Who has received and read a message, of the other members who see it.
+    /// Reports which of the other members who can see a message have received and read it.
     pub async fn readers(&self, reader: UserId, query: ReadersQuery) -> Result<ReadersPage, Fault> {
         named(query.conversation)?;
         readers::of_message(&self.inner.core, reader, query).await
@@ -130,7 +137,7 @@ impl Receipts {
 }
 
 impl Inner {
-    /// Notes moves; `news` hears of those that are to be passed on.
+    /// Buffers moves and calls `news` for those that should be forwarded.
     async fn note_all(
         &self,
         user: UserId,
@@ -228,7 +235,7 @@ impl Inner {
         }
     }
 
-    /// Proposes moves; what the shard has no room for now waits for the next round.
+    /// Proposes moves. Those the shard has no capacity for are kept for the next round.
     async fn replicate_on(&self, shard: &Shard, cursors: Vec<(Reader, Noted)>) {
         for chunk in cursors.chunks(MOVES_PER_COMMAND) {
             self.note_badges(shard, chunk).await;
@@ -243,7 +250,8 @@ impl Inner {
         }
     }
 
-    /// Notes who has read something for which phones were woken, or may have been. Called before the cursors move.
+    /// Records the users who have read messages that did or may have triggered a push notification. Must be called
+    /// before the cursors move.
     async fn note_badges(&self, shard: &Shard, cursors: &[(Reader, Noted)]) {
         let (Some(badges), Some(tails)) = (self.badges.get(), self.tails.get()) else { return };
         let reads = cursors.iter().filter(|(_, noted)| noted.read > SeqId(0));
@@ -252,7 +260,7 @@ impl Inner {
             (user, was_woken)
         };
         let looked = shard.look(|state, _| reads.clone().map(|(reader, _)| look(state, *reader)).collect::<Vec<_>>());
-        // Who is not noted is told with the next push.
+        // Users missed here get their badge updated by the next push notification.
         let Ok(readers) = looked.await else { return };
         let now = self.core.sequencer.clock().now();
         let connected = |user| tails.presences().devices_of(user).into_iter().map(|device| device.name).collect();
@@ -261,7 +269,7 @@ impl Inner {
     }
 }
 
-/// Replicates what is due, every second and when a table is half full, until the services are gone.
+/// Replicates due cursors every second and whenever a buffer is half full, until the services are dropped.
 async fn replicate(inner: Weak<Inner>, crowded: Arc<Notify>) {
     let mut tick = tokio::time::interval(READ_EVERY);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -294,17 +302,17 @@ async fn propose(shard: &Shard, moves: Vec<CursorMove>) -> Result<(), Capacity> 
 /// The result of checking a move; `None` if the cursor is there already.
 type Verdict = Result<Option<Checked>, Fault>;
 
-/// A move that is right.
+/// A validated move.
 struct Checked {
     noted: Noted,
-    /// The read cursor as it is replicated, for who is told of a delivered one.
+    /// The replicated read cursor, included in notifications about a delivered cursor.
     read: SeqId,
     read_ordinal: Ordinal,
-    /// Whether the other members are told of it.
+    /// Whether the other members are notified of the move.
     is_told: bool,
 }
 
-/// Whether a member may move its cursor there; `None` if it is there already.
+/// Checks that a member may move their cursor to `seq`. Returns `None` if it is already at or past it.
 fn check(
     state: &Look<'_>,
     held: &Records,
@@ -331,8 +339,8 @@ fn check(
     Ok(Some(Checked { noted, read: member.read, read_ordinal: member.read_ordinal, is_told }))
 }
 
-/// The move to propose for what was noted. A read cursor whose record cannot be read now is left out: its device tells
-/// it again.
+/// Builds the move to propose from a buffered entry. A read cursor whose record cannot be read right now is dropped,
+/// and the device will report it again.
 async fn cursor_move(shard: &Shard, (conversation, user): Reader, noted: Noted) -> CursorMove {
     let ordinal = match noted.read_ordinal {
         Some(ordinal) => Some(ordinal),
@@ -346,7 +354,7 @@ async fn cursor_move(shard: &Shard, (conversation, user): Reader, noted: Noted) 
 /// The ordinal of a sealed record.
 async fn ordinal_at(shard: &Shard, conversation: ConversationId, seq: SeqId) -> Option<Ordinal> {
     match shard.history(conversation, seq, seq, 1, usize::MAX).await {
-        // A record that was trimmed: the floor's ordinal counts, which is not below its own.
+        // For a trimmed record the floor's ordinal is used, which is at least the record's own.
         Ok(records) => Some(records.first().map_or(Ordinal(0), |record| record.head.ordinal)),
         Err(error) => {
             tracing::warn!(%conversation, %seq, %error, "a read cursor waits: its record cannot be read");
@@ -356,7 +364,7 @@ async fn ordinal_at(shard: &Shard, conversation: ConversationId, seq: SeqId) -> 
 }
 
 impl Pending {
-    /// Merges a move; `false` if it is not above what waits already.
+    /// Merges a move into the buffer. Returns `false` if it is not above the buffered cursor.
     fn note(&mut self, key: Reader, new: Noted) -> Result<bool, Fault> {
         if self.cursors.len() >= PENDING_MAX && !self.cursors.contains_key(&key) {
             return Err(Fault::later(Code::Busy, "too many cursors are waiting", READ_EVERY));
@@ -373,12 +381,13 @@ impl Pending {
 
     fn put_back(&mut self, cursors: &[(Reader, Noted)]) {
         for &(reader, noted) in cursors {
-            // A full table means that newer cursors came meanwhile; these are told again by their clients.
+            // A full buffer means newer cursors have arrived in the meantime. The dropped ones will be reported again
+            // by their clients.
             let _ = self.note(reader, noted);
         }
     }
 
-    /// What this round replicates: read cursors, and delivered ones when it is their turn.
+    /// Takes the cursors to replicate in this round: read cursors, plus delivered cursors if `delivered_too` is set.
     fn take_due(&mut self, delivered_too: bool) -> Vec<(Reader, Noted)> {
         if delivered_too {
             return self.take_all();

@@ -1,4 +1,4 @@
-//! The one place where what the log says becomes what a client is told.
+//! Conversion of the log's refusals and errors into client-facing faults. This is the only place where it happens.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use sequencer::{Capacity, Refusal};
 
 use crate::{Code, Fault};
 
-/// When a shard whose window moved under a message is asked again.
+/// The retry delay for transient failures, such as a shard's window moving while a message was in flight.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
 const UNAVAILABLE: &str =
@@ -44,7 +44,7 @@ impl From<Refusal> for Fault {
             }
             Refusal::WrongShard => return Fault::later(Code::Busy, "the conversation is moving", RETRY_AFTER),
             Refusal::Retry => return Fault::later(Code::Busy, "send again under the same id", RETRY_AFTER),
-            // Defects of our own, whatever a client did.
+            // These are server bugs, whatever the client did.
             _ => (Code::Internal, "the log refused a command of the server's"),
         };
         Fault::new(code, message)

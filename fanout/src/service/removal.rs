@@ -1,7 +1,9 @@
-//! Taking messages out of the log again: recall, trims, retention, erasure.
+//! Removal of messages from the log: recall, trimming, retention and erasure.
 //!
-//! What always holds: what a command states of a record was read in the log; everything here holds at once for every reader, and
-//! files follow.
+//! Invariants:
+//!
+//! - Whatever a command states about a record was read from the log.
+//! - Every removal takes effect immediately for all readers. The files are cleaned up later.
 
 use std::sync::{Arc, OnceLock};
 
@@ -17,32 +19,32 @@ use super::send::Sender;
 use super::{Core, check_request, is_user_id, named, no_such_conversation, no_such_user};
 use crate::{Code, Fault};
 
-/// The rules of removing.
+/// The removal service.
 pub struct Removals {
     core: Arc<Core>,
     media: Arc<Media>,
     sender: Arc<Sender>,
-    /// What conversations keep that say nothing themselves.
+    /// The retention for conversations that have no setting of their own.
     default: OnceLock<Retention>,
 }
 
-/// What a trim has come to.
+/// The result of a trim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TrimDone {
-    /// The conversation begins here now.
+    /// The conversation's new first seq_id.
     pub before: SeqId,
-    /// Countable messages this trim removed; 0: they were gone already.
+    /// The number of countable messages this trim removed, or 0 if they were already gone.
     pub messages: u64,
 }
 
-/// An erasure that is not done in one shard.
+/// An erasure that is still in progress on one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ErasureStatus {
     /// The shard.
     pub shard: ShardId,
-    /// Whose messages, and up to where.
+    /// The user whose messages are erased, and up to which point.
     pub erasure: Erasure,
-    /// What it waits for, for people.
+    /// A human-readable description of what the erasure is waiting for.
     pub waits_for: &'static str,
 }
 
@@ -51,7 +53,7 @@ impl Removals {
         Removals { core, media, sender, default: OnceLock::new() }
     }
 
-    /// Begins to see to retention, once.
+    /// Starts the retention job. Only the first call has an effect.
     pub(super) fn retain_by(&self, policy: RetentionPolicy) {
         if self.default.set(policy.default).is_err() {
             return tracing::warn!("retention is seen to already");
@@ -67,8 +69,9 @@ impl Removals {
         self.default.get().copied().unwrap_or_default()
     }
 
-    /// Recalls a message of one's own, for as long as that may be; owner and admins of a group recall any in it, whenever it was sent. Whether
-    /// they see it, or have cleared it, makes no difference. Gives the record that says so; 0 if its body was gone already.
+    /// Recalls a message. Users can recall their own messages within the time limit. A group's owner and admins can
+    /// recall any message in it at any time. It does not matter whether they can see the message or have cleared it.
+    /// Returns the seq_id of the recall record, or 0 if the body was already gone.
     pub async fn recall(
         &self,
         user: UserId,
@@ -102,7 +105,7 @@ impl Removals {
     fn check_own(&self, record: &Record, user: UserId, now: TimeMs) -> Result<(), Fault> {
         let within = self.core.limits.recall_seconds;
         let until = record.head.time.0.saturating_add(within.saturating_mul(1000));
-        // Who asks once more for what was done in time is told so.
+        // A retry of a recall that was made in time still succeeds.
         let is_late = within > 0 && now.0 > until && record.head.body != BodyPlace::Removed;
         match () {
             () if record.head.sender != user => {
@@ -115,7 +118,7 @@ impl Removals {
         }
     }
 
-    /// Recalls any message, in its sender's name.
+    /// Recalls any message on behalf of its sender.
     pub async fn recall_as_operator(
         &self,
         conversation: ConversationId,
@@ -159,7 +162,7 @@ impl Removals {
         }
     }
 
-    /// Trims a conversation: nothing before `before` is left; one above its head: nothing at all.
+    /// Removes all records of a conversation before `before`. Passing the head plus one removes everything.
     pub async fn trim(&self, conversation: ConversationId, before: SeqId) -> Result<TrimDone, Fault> {
         named(conversation)?;
         let shard = self.core.shard_of(conversation);
@@ -181,15 +184,15 @@ impl Removals {
         }
     }
 
-    /// Says how long a conversation keeps its records; `None`: as the configuration says.
+    /// Sets a conversation's retention. `None` selects the configured default.
     pub async fn retain(&self, conversation: ConversationId, retention: Option<Retention>) -> Result<(), Fault> {
         named(conversation)?;
         let retain = Command::Retain { conversation, retention };
         self.core.execute(self.core.shard_of(conversation), retain).await.map(drop)
     }
 
-    /// Begins to erase all messages of a user, in every shard. Readers see none of them when this returns; files follow, and
-    /// [`Removals::erasures`] says when that is done.
+    /// Starts erasing all of a user's messages on every shard. They are invisible to readers when this returns. The
+    /// files are cleaned up later, and [`Removals::erasures`] shows when that is done.
     pub async fn erase(&self, user: UserId) -> Result<Vec<ErasureStatus>, Fault> {
         if !is_user_id(user) {
             return Err(no_such_user());
@@ -202,7 +205,7 @@ impl Removals {
         Ok(self.erasures().into_iter().filter(|status| status.erasure.user == user).collect())
     }
 
-    /// The erasures that are not done.
+    /// Returns the erasures that are still in progress.
     pub fn erasures(&self) -> Vec<ErasureStatus> {
         let of = |shard: &Arc<Shard>| {
             let pending = shard.read(|state, _| state.erasures().list().to_vec());
@@ -218,7 +221,7 @@ impl Removals {
         shard.map(|shard| shard.replicas_pending(&status.erasure)).unwrap_or_default()
     }
 
-    /// A message that counts.
+    /// Reads a record, failing unless it is a countable message.
     async fn countable(&self, conversation: ConversationId, seq: SeqId) -> Result<Record, Fault> {
         let record = record(self.core.shard_of(conversation), conversation, seq).await?;
         if record.head.kind.is_countable() {
@@ -228,7 +231,7 @@ impl Removals {
     }
 }
 
-/// Has every shard show nobody a message of this user any more.
+/// Makes every shard hide this user's messages from all readers.
 pub(super) async fn erase(core: &Core, user: UserId) -> Result<(), Fault> {
     for shard in core.sequencer.shards() {
         core.execute(shard, Command::Erase { user }).await?;
@@ -236,7 +239,7 @@ pub(super) async fn erase(core: &Core, user: UserId) -> Result<(), Fault> {
     Ok(())
 }
 
-/// What was found of a message that somebody does not see: nothing, unless he has sent it himself.
+/// Filters the lookup of a message that the user cannot see. It is reported as not found unless the user sent it.
 fn own_unseen(found: Result<Record, Fault>, user: UserId) -> Result<Record, Fault> {
     match found {
         Ok(record) if record.head.sender == user => Ok(record),
@@ -250,7 +253,7 @@ async fn record(shard: &Shard, conversation: ConversationId, seq: SeqId) -> Resu
     found.into_iter().next().ok_or_else(|| Fault::new(Code::BadRange, format!("there is no record {seq}")))
 }
 
-/// The ordinal and the log time of the last record before one.
+/// Returns the ordinal and log time of the record just before `before`.
 pub(super) async fn last_removed(
     shard: &Shard,
     conversation: ConversationId,

@@ -1,7 +1,11 @@
-//! Goes on with what was begun and not finished: groups that are dissolved and have members, 1:1s that are still to be told who may write there.
+//! A background job that resumes unfinished operations: dissolved groups that still have members, and 1:1s whose write
+//! permissions have not been refreshed yet.
 //!
-//! What always holds: each shard is seen to by the node that leads it; what was begun a moment ago is left to whoever does it, and if two are at it
-//! after all, the second finds that nothing is left to change.
+//! Invariants:
+//!
+//! - Each shard is handled by its leader.
+//! - An operation that has only just started is left to the task running it. If two tasks do work on the same one, the
+//!   second finds nothing left to change.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -14,10 +18,10 @@ use super::people::grant_anew;
 use super::{Core, group};
 use crate::Fault;
 
-/// Between two looks. What two of them in a row find has nobody who does it, or he is slow.
+/// The interval between scans. An operation found by two consecutive scans has been abandoned or is running slowly.
 const EVERY: Duration = Duration::from_secs(5);
 
-/// Looks from time to time until the services are gone.
+/// Scans periodically until the services are dropped.
 pub(super) async fn run(core: Weak<Core>) {
     let mut tick = tokio::time::interval(EVERY);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -36,7 +40,7 @@ pub(super) async fn run(core: Weak<Core>) {
     }
 }
 
-/// Of all shards that this node leads.
+/// Returns the unfinished operations of all shards this node leads.
 fn unfinished(core: &Core) -> HashSet<Begun> {
     let led = core.sequencer.shards().iter().filter(|shard| shard.leads());
     led.flat_map(|shard| shard.read(|state, _| state.unfinished().list().to_vec())).collect()

@@ -1,10 +1,13 @@
-//! Retention: what conversations need not keep any more is trimmed, by a job that proposes it. On its way it looks once more at accounts that were
-//! deleted some time ago.
+//! The retention job, which proposes trims for records that conversations no longer need to keep. It also revisits
+//! accounts that were deleted some time ago.
 //!
-//! What always holds: what is trimmed follows from the log's time and numbers, read when a trim is proposed, never when it is applied; of
-//! one shard the job removes no more than a twentieth of its messages a day, whatever the policies say, unless an operator forces it; it
-//! walks the directories of segments a few rows at a time, so memory does not grow with the shard. What is not sealed yet is left alone, what a
-//! user was told himself and has not read, and for a while what a webhook has not been told of.
+//! Invariants:
+//!
+//! - What to trim is decided from the log's time and seq_ids when the trim is proposed, never when it is applied.
+//! - The job removes at most 5% of a shard's messages per day, whatever the policies say, unless an operator forces it.
+//! - Segment directories are scanned a few rows at a time, so memory use does not grow with the shard.
+//! - The job leaves alone unsealed records, unread records in a user's system log and, for a limited time, records not
+//!   yet delivered to a webhook.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -21,36 +24,36 @@ use super::{Core, deleting, exists};
 use crate::pages::first_since;
 use crate::{Fault, directory, hook};
 
-/// The part of a shard's messages that may go in a day.
+/// At most `1 / DAY_PART` of a shard's messages may be removed per day.
 const DAY_PART: u64 = 20;
-/// A round of the job stops here and goes on with the next one.
+/// The time limit for one round. Remaining work is left to the next round.
 const ROUND: Duration = Duration::from_secs(600);
 
-/// What conversations keep that say nothing themselves, and how often that is seen to.
+/// The default retention for conversations without their own setting, and how often the job runs.
 #[derive(Clone, Copy, Debug)]
 pub struct RetentionPolicy {
-    /// Both 0: everything.
+    /// If both limits are 0, everything is kept.
     pub default: Retention,
-    /// Between two rounds.
+    /// The interval between rounds.
     pub every: Duration,
 }
 
-/// What a round has removed of one shard.
+/// The result of one round on one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Swept {
     /// The shard.
     pub shard: ShardId,
-    /// Trims.
+    /// The number of trims.
     pub trims: u64,
     /// Countable messages removed.
     pub messages: u64,
-    /// Whether more was to go than may go in a day.
+    /// Whether the daily limit kept some messages from being removed.
     pub held_back: bool,
-    /// Whether everything was looked at.
+    /// Whether the whole shard was scanned.
     pub complete: bool,
 }
 
-/// Sees to retention from time to time until the services are gone.
+/// Runs the retention job periodically until the services are dropped.
 pub(super) async fn run(removals: Weak<Core>, policy: RetentionPolicy) {
     let mut tick = tokio::time::interval(policy.every);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -79,7 +82,8 @@ fn told(swept: &Swept) {
 }
 
 impl Removals {
-    /// Trims what need not be kept, here and now, until everything was looked at or time is over. Forced: however much it is.
+    /// Runs a retention round now, until everything has been scanned or `until` is reached. With `force`, the daily
+    /// limit is ignored.
     pub async fn sweep(&self, force: bool, until: Instant) -> Result<Vec<Swept>, Fault> {
         sweep(self.core(), self.default_retention(), force, until).await.into_iter().collect()
     }
@@ -88,7 +92,7 @@ impl Removals {
 async fn sweep(core: &Arc<Core>, default: Retention, force: bool, until: Instant) -> Vec<Result<Swept, Fault>> {
     let mut swept = Vec::new();
     let facts = core.sequencer.facts();
-    // Every shard is swept where it is led, if the job does it; by whoever is told to, otherwise.
+    // Normally a shard is swept by its leader. A forced sweep covers all shards on the node that was asked.
     for shard in core.sequencer.shards().iter().filter(|shard| force || shard.leads()) {
         let webhook_age_ms = core.limits.webhook_age_seconds.saturating_mul(1000);
         let sweep = Sweep { core, shard, default, force, until, webhook_age_ms, facts: &facts };
@@ -105,11 +109,11 @@ struct Sweep<'a> {
     force: bool,
     until: Instant,
     webhook_age_ms: u64,
-    /// Which webhooks there are.
+    /// The cluster metadata, which lists the webhooks.
     facts: &'a Facts,
 }
 
-/// What a shard says of a conversation that may have something to trim.
+/// A shard's state for a conversation that may have records to trim.
 struct Candidate {
     row: DirectoryRow,
     last: SeqId,
@@ -120,7 +124,7 @@ struct Candidate {
 impl Sweep<'_> {
     async fn run(&self) -> Result<Swept, Fault> {
         let mut swept = Swept { shard: self.shard.id(), trims: 0, messages: 0, held_back: false, complete: true };
-        // A shard that nobody writes to has no time of its own: this moves it on.
+        // An idle shard's log time does not advance by itself, so advance it with a probe.
         self.shard.execute(Command::Probe).await?;
         let (set, now) = self.shard.read(|state, records| (records.sealed().clone(), state.time()));
         let untold = self.untold(&set, now);
@@ -128,7 +132,7 @@ impl Sweep<'_> {
         while let Some(rows) = rows.recv().await {
             let rows = rows?;
             deleting::finish(self.core, self.shard, &rows, now).await?;
-            // What has to stay for today holds up no other end.
+            // Reaching the daily limit stops trimming, but must not hold up finishing account deletions.
             let candidates = if swept.held_back { Vec::new() } else { self.candidates(&rows).await? };
             for candidate in candidates {
                 if Instant::now() >= self.until {
@@ -167,9 +171,10 @@ impl Sweep<'_> {
         Ok(candidates.await?)
     }
 
-    /// From when on there are records that a webhook has not been told of, if it is not away for too long; `None`: it knows all of them.
+    /// Returns the time from which records may not have been delivered to some webhook, going back no further than the
+    /// maximum webhook age. Returns `None` if all webhooks are caught up.
     fn untold(&self, sealed: &SegmentSet, now: TimeMs) -> Option<TimeMs> {
-        // One that was taken away is waited for no longer, be it that this shard could not be told.
+        // Don't wait for a deleted webhook, even if this shard could not be told of the deletion.
         let told = self.shard.read(|state, _| {
             let hooks =
                 state.followers().filter(|(name, _)| name.starts_with(hook::PREFIX) && self.facts.get(name).is_some());
@@ -210,7 +215,7 @@ impl Sweep<'_> {
             if allowed == 0 {
                 return Ok(());
             }
-            // So many places hold at most so many messages.
+            // A range of n seq_ids contains at most n messages.
             before = SeqId(begin.0 + allowed).min(wanted);
             last = last_removed(self.shard, conversation, before).await?;
         }
@@ -233,7 +238,8 @@ impl Sweep<'_> {
         }
     }
 
-    /// Messages that may still go today: a twentieth of what there was when the day began, less what has gone since.
+    /// Returns how many more messages may be removed today: 5% of the count at the start of the day, minus those
+    /// removed since.
     fn allowed(&self) -> u64 {
         if self.force {
             return u64::MAX;
@@ -245,7 +251,7 @@ impl Sweep<'_> {
         })
     }
 
-    /// The first record of this segment's that has to stay, or the one after its last.
+    /// Returns the conversation's first record in this segment that must be kept, or the seq_id after its last one.
     async fn before(&self, candidate: &Candidate, begin: SeqId, now: TimeMs) -> Result<SeqId, Fault> {
         let Candidate { row, last, retention, .. } = candidate;
         let end = row.last.next();
@@ -260,7 +266,8 @@ impl Sweep<'_> {
         Ok(by_count.min(by_age))
     }
 
-    /// The first record of the row at or after a time. Log times of a conversation never fall.
+    /// Returns the row's first record at or after `since`. This relies on log times never decreasing within a
+    /// conversation.
     async fn first_since(&self, row: &DirectoryRow, begin: SeqId, since: TimeMs) -> Result<SeqId, Fault> {
         if row.last_time < since {
             return Ok(row.last.next());
@@ -273,7 +280,8 @@ impl Sweep<'_> {
     }
 }
 
-/// What a user was told in his system log waits until he has read it, as long as there is such a user; beyond all records: nothing waits.
+/// Returns the first unread record of a user's system log, which is kept until it is read as long as the user exists.
+/// In all other cases returns a seq_id beyond all records, so nothing is held back.
 fn first_unread(state: &Look<'_>, conversation: ConversationId) -> SeqId {
     match conversation.name() {
         Some(ConversationName::System(user)) if exists(state, user) => {

@@ -1,10 +1,15 @@
-//! The way of a request's messages to their shards and back.
+//! The send path: routes a request's messages to their shards and collects the outcomes.
 //!
-//! The fast way is one proposal a shard and no task. The slow way is for requests with a message to a 1:1 that is not
-//! open yet, one that refers to media, or one that somebody is asked about first: a task opens, notes and waits, then
-//! proposes. What always holds: proposals of one connection are made in the order its requests came, so that a message
-//! never overtakes an earlier one of the same conversation; while a slow request is under way, later ones of its
-//! connection queue behind it. They are asked about meanwhile: none waits for an answer longer than if it was alone.
+//! The fast path makes one proposal per shard and spawns no task. The slow path handles requests with a message that
+//! goes to an unopened 1:1, references media, or needs a verdict from the pre-send hook. There a task opens the 1:1,
+//! records the references and waits for the verdict before proposing.
+//!
+//! Invariants:
+//!
+//! - A connection's proposals are made in request order, so a message never overtakes an earlier one in the same
+//!   conversation. While a slow request is in progress, later requests from its connection queue behind it.
+//! - The hook checks queued requests in the meantime, so no request waits longer for its verdict than it would on its
+//!   own.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -32,19 +37,19 @@ mod judged;
 
 use judged::Judged;
 
-/// Called once with one outcome a message, in order.
+/// A callback invoked once, with one outcome per message, in order.
 pub type Done = Box<dyn FnOnce(Vec<SendOutcome>) + Send>;
 
-/// A request on its way.
+/// A request in progress.
 struct Request {
     sender: UserId,
     origin: ConnectionId,
     messages: Vec<Outgoing>,
-    /// Conversations that take nothing more in this second.
+    /// Conversations that are over their rate limit for this second.
     over: SmallVec<[ConversationId; 1]>,
-    /// What is being asked about; none: nobody is asked.
+    /// The pending pre-send hook check, if any.
     judged: Option<Box<Judged>>,
-    /// Of the messages as they were sent; none: they still are.
+    /// The hashes of the messages as originally sent. Empty if the messages are unmodified.
     hashes: Vec<BodyHash>,
     done: Done,
 }
@@ -56,9 +61,9 @@ pub(super) struct Sender {
     media: Arc<Media>,
     before: OnceLock<BeforeSend>,
     rates: Rates<ConversationId>,
-    /// Requests behind a slow one, by connection; an entry is there exactly while its task runs.
+    /// Requests queued behind a slow one, by connection. An entry exists exactly as long as its task is running.
     slow: Mutex<HashMap<ConnectionId, VecDeque<Request>>>,
-    /// Entries of `slow`, so that the fast way asks for no lock.
+    /// The number of entries in `slow`, so that the fast path needs no lock.
     slow_connections: AtomicUsize,
 }
 
@@ -85,8 +90,8 @@ impl Sender {
         }
     }
 
-    /// Sends a message that the server has made for its sender. It has no place among those of a connection: it follows nothing, and nothing
-    /// waits for it.
+    /// Sends a message that the server created on the sender's behalf. It is not ordered with any connection's
+    /// messages, so it waits for none of them and none wait for it.
     pub async fn send_made(self: &Arc<Self>, sender: UserId, message: Outgoing) -> SendOutcome {
         let (answer, answered) = oneshot::channel();
         let done = Box::new(move |mut outcomes: Vec<SendOutcome>| drop(answer.send(outcomes.pop())));
@@ -96,16 +101,16 @@ impl Sender {
         answered.await.ok().flatten().unwrap_or_else(|| Err(timeout("sending")))
     }
 
-    /// Counts one change of a message as one more of its conversation.
+    /// Counts a change to a message against its conversation's rate limit.
     pub fn check_rate(&self, conversation: ConversationId) -> Result<(), Fault> {
         let now = self.core.clock.now();
         let is_over = self.rates.has_limit() && !self.rates.count(now, std::iter::once(conversation)).is_empty();
         if is_over { Err(too_many()) } else { Ok(()) }
     }
 
-    /// Queues a request if its connection has a slow one under way; gives it back if not.
+    /// Queues a request if its connection has a slow one in progress. Otherwise returns the request.
     fn queue_behind(&self, request: Request) -> Option<Request> {
-        // A connection sends from one task: if its own entry was made, this sees the count that was raised before.
+        // A connection sends from a single task, so if it has an entry, this load sees the earlier increment.
         if self.slow_connections.load(Ordering::Acquire) == 0 {
             return Some(request);
         }
@@ -123,7 +128,7 @@ impl Sender {
 
     fn start_slow(self: &Arc<Self>, request: Request) {
         match self.slow.lock().entry(request.origin) {
-            // Only requests without a connection can meet here; they have no order among each other.
+            // Only requests without a connection can collide here, and they are unordered relative to each other.
             Entry::Occupied(mut queue) => return queue.get_mut().push_back(request),
             Entry::Vacant(new) => new.insert(VecDeque::new()),
         };
@@ -131,7 +136,7 @@ impl Sender {
         tokio::spawn(Arc::clone(self).run_slow(request));
     }
 
-    /// Works off a connection's requests until none is queued.
+    /// Processes a connection's requests until its queue is empty.
     async fn run_slow(self: Arc<Self>, first: Request) {
         let origin = first.origin;
         let mut next = Some(first);
@@ -151,11 +156,11 @@ impl Sender {
         next
     }
 
-    /// Waits for what is said of it, notes what is referred to, opens what is not open, then proposes.
+    /// Waits for the hook's verdicts, records media references, opens unopened 1:1s, then proposes.
     ///
-    /// A 1:1 that cannot be opened for good is proposed nevertheless: apply refuses it, so that the message keeps its
-    /// place and what follows is not stopped. One that could not be opened this time is not proposed: the proposer then
-    /// refuses what follows it in that conversation, until the client begins anew.
+    /// A message to a 1:1 that can never be opened is proposed anyway. Apply rejects it, so it keeps its slot and does
+    /// not block later messages. If opening failed only temporarily, the message is not proposed. The proposer then
+    /// rejects later messages in that conversation until the client restarts its pipeline.
     async fn open_and_propose(self: &Arc<Self>, request: Request) {
         let (mut request, mut failed) = judged::settle(request).await;
         let (done, not_noted) = self.media.refer(request.sender, &mut request.messages, request.done).await;
@@ -180,7 +185,7 @@ impl Sender {
         if failed.is_empty() { self.propose(request) } else { self.propose_rest(request, failed) }
     }
 
-    /// Proposes what can be; the others are answered with why not.
+    /// Proposes the messages that can be proposed and answers the others with their fault.
     fn propose_rest(&self, request: Request, failed: HashMap<ConversationId, Fault>) {
         let Request { sender, origin, messages, hashes, done, .. } = request;
         let conversations: Vec<ConversationId> = messages.iter().map(|m| m.conversation).collect();
@@ -199,7 +204,7 @@ impl Sender {
         self.propose(Request { sender, origin, messages, over, judged: None, hashes, done });
     }
 
-    /// Makes one proposal a shard.
+    /// Makes one proposal per shard.
     fn propose(&self, request: Request) {
         let Request { sender, origin, messages, hashes, done, .. } = request;
         let mut parts = self.split((sender, origin), messages, &hashes);
@@ -241,7 +246,7 @@ impl Sender {
     }
 }
 
-/// Conversations that have had enough in this second, and what their senders are told.
+/// Maps each rate-limited conversation to the fault its senders get.
 fn refused_for_now(over: &[ConversationId]) -> HashMap<ConversationId, Fault> {
     over.iter().map(|conversation| (*conversation, too_many())).collect()
 }
@@ -250,12 +255,13 @@ fn too_many() -> Fault {
     Fault::later(Code::RateLimited, "too many messages for this conversation", ANOTHER_SECOND)
 }
 
-/// Those that are not held back; none if there were none.
+/// Returns the items that are not held back. An empty input stays empty.
 fn let_go<T>(all: Vec<T>, held: &[Option<Fault>]) -> Vec<T> {
     all.into_iter().zip(held).filter(|(_, held)| held.is_none()).map(|(one, _)| one).collect()
 }
 
-/// The 1:1s that messages go to; runs of one conversation count once. What was refused opens nothing.
+/// Returns the 1:1s that the messages go to, collapsing consecutive repeats. Messages rejected by the hook are skipped,
+/// so they open nothing.
 fn directs(messages: &[Outgoing]) -> impl Iterator<Item = ConversationId> {
     let mut previous = ConversationId(0);
     messages.iter().filter(|m| m.kind != RecordKind::NOTE).map(|m| m.conversation).filter(move |&conversation| {
@@ -264,7 +270,7 @@ fn directs(messages: &[Outgoing]) -> impl Iterator<Item = ConversationId> {
     })
 }
 
-/// Messages of one request for one shard.
+/// The messages of one request that go to one shard.
 struct Part<'a> {
     shard: &'a Arc<Shard>,
     commands: Vec<Command>,
@@ -314,7 +320,7 @@ impl<'a> Part<'a> {
     }
 }
 
-/// The outcomes of a request that went several ways, until all are there.
+/// Collects the outcomes of a request that was split into several parts.
 pub struct Gathering {
     gathered: Mutex<Gathered>,
 }
@@ -326,15 +332,15 @@ struct Gathered {
 }
 
 impl Gathering {
-    /// Of so many messages, in so many parts.
+    /// Creates a collector for `messages` messages split into `parts` parts.
     pub fn new(messages: usize, parts: usize, done: Done) -> Gathering {
-        // Replaced before anybody sees it: every position is in exactly one part.
+        // This placeholder is never observed, because every position belongs to exactly one part.
         let unanswered = Err(Fault { code: Code::Internal, message: String::new(), retry_after: Default::default() });
         let gathered = Gathered { outcomes: vec![unanswered; messages], missing_parts: parts, done: Some(done) };
         Gathering { gathered: Mutex::new(gathered) }
     }
 
-    /// Takes the outcomes of a part, whose messages were at these positions. With the last part all are done.
+    /// Adds the outcomes of the part whose messages were at `positions`. The last part triggers the callback.
     pub fn add(&self, positions: &[u32], outcomes: impl IntoIterator<Item = SendOutcome>) {
         let mut gathered = self.gathered.lock();
         for (&position, outcome) in positions.iter().zip(outcomes) {
@@ -361,7 +367,7 @@ fn outcome(result: Result<Outcome, sequencer::Capacity>) -> SendOutcome {
     }
 }
 
-/// The outcome of a message to a 1:1 that could not be opened: why it could not, in place of its not being there.
+/// For a message to a 1:1 that could not be opened, replaces the not-found outcome with the reason opening failed.
 fn explain(outcome: Option<SendOutcome>, why: Option<&Fault>) -> SendOutcome {
     let not_there = |fault: &Fault| matches!(fault.code, Code::NoSuchConversation | Code::NotMember);
     match (outcome.unwrap_or_else(|| Err(no_such_conversation())), why) {

@@ -1,4 +1,4 @@
-//! The bug that is planted by the name `stale-read`: history is answered as of up to a second ago.
+//! The injected bug `stale-read`, which serves history from state that is up to one second old.
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
@@ -15,7 +15,8 @@ type Before = HashMap<(UserId, ConversationId), (Instant, Seen)>;
 
 static BEFORE: LazyLock<Mutex<Before>> = LazyLock::new(Mutex::default);
 
-/// What this reader was told of the conversation within the last second, if anything; else what is so.
+/// Returns the state this reader saw for the conversation within the last second, if any, and otherwise the current
+/// state.
 pub(super) fn as_of_before(reader: UserId, conversation: ConversationId, now: Seen) -> Seen {
     if !is_planted(Plant::StaleRead) {
         return now;

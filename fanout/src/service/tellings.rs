@@ -1,12 +1,13 @@
-//! When large groups are told of reactions: at once of the first one, then of all that came within a second together.
+//! Batching of reaction updates in large groups. The first reaction is published immediately, and later ones are
+//! combined into one update per second.
 //!
 //! ```text
 //!   reactions   x       x x  x xx x        x
-//!   told        x                 x        x        at most one record a second and message, of each node
+//!   published   x                 x        x        at most one record per second, message and node
 //! ```
 //!
-//! What always holds: whoever has reacted is answered when others have been told, so that no reaction that was answered is untold, whatever
-//! fails; who asks again after a failure has it told.
+//! Invariant: a reaction is acknowledged only after it has been published, so no failure can leave an acknowledged
+//! reaction unpublished. Retrying after a failure publishes it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,25 +22,25 @@ use tokio::time::{Instant, sleep_until};
 use super::{Core, timeout};
 use crate::Fault;
 
-/// Between two records that tell of the same message.
+/// The minimum interval between two updates for the same message.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// One message of one conversation.
 type Message = (ConversationId, SeqId);
-/// `None`: not told yet.
+/// The result of an update, or `None` if it has not been published yet.
 type Told = watch::Receiver<Option<Result<(), Fault>>>;
 
-/// The messages whose reactions are told these moments.
+/// The messages with a recent or pending reaction update.
 pub(super) struct Tellings {
     core: Arc<Core>,
     rounds: Mutex<HashMap<Message, Round>>,
 }
 
-/// As many as there were reactions to different messages within a second.
+/// The batching state of one message. There is one for each message that got a reaction within the last second.
 struct Round {
-    /// When the next telling may begin.
+    /// The earliest time the next update may start.
     next_at: Instant,
-    /// One that has not begun: it will tell of whatever is in the log by then.
+    /// A scheduled update that has not started. It will cover everything in the log by the time it does.
     waiting: Option<Told>,
 }
 
@@ -48,14 +49,14 @@ impl Tellings {
         Tellings { core, rounds: Mutex::default() }
     }
 
-    /// Sees to it that what `actor` and others have done to a message is told; returns when it is.
+    /// Ensures that the reactions of `actor` and others to a message are published, and waits until they are.
     pub(super) async fn tell(self: &Arc<Self>, message: Message, actor: UserId) -> Result<(), Fault> {
         let mut told = self.join(message, actor);
         let done = told.wait_for(Option::is_some).await;
         done.map_or_else(|_| Err(timeout("telling of a reaction")), |done| done.clone().unwrap_or(Ok(())))
     }
 
-    /// The telling that will include what is in the log now.
+    /// Returns the update that will cover everything now in the log, scheduling one if needed.
     fn join(self: &Arc<Self>, message: Message, actor: UserId) -> Told {
         let mut rounds = self.rounds.lock();
         let round = rounds.entry(message).or_insert_with(|| Round { next_at: Instant::now(), waiting: None });
@@ -89,7 +90,7 @@ impl Tellings {
         }
     }
 
-    /// A UUIDv7.
+    /// Generates a UUIDv7.
     fn new_id(&self) -> ClientMsgId {
         let random: u128 = rand::random();
         let time = u128::from(self.core.clock.now().0) << 80;

@@ -1,7 +1,7 @@
-//! The answer to an announcement: a fence at one applied index, and what changed below it.
+//! The response to a subscription: a fence at one applied index, plus the changes up to it.
 //!
-//! What always holds: the rows, the audience and `as_of` are taken at one point of applied state, under the shard's read
-//! lock; everything that is read afterwards lies below that point and never changes.
+//! Invariant: the rows, the audience and `as_of` are all taken at the same point of applied state, under the shard's
+//! read lock. Everything read afterwards lies below that point and is immutable.
 
 use std::cmp::Reverse;
 use std::hint::black_box;
@@ -24,35 +24,37 @@ use crate::unread::{Unread, UnreadSpan};
 use crate::visible::Visible;
 use crate::{Fault, give_way};
 
-/// Missed bodies sent with the answers of all shards together: four full frames of a client. Beyond it rows come without records, and the
-/// client reads what it wants to show. Each shard has as much of that as it has of all buckets.
+/// The limit on missed message bodies in the responses of all shards combined, equal to four full client frames. Beyond
+/// it, rows are sent without records and the client fetches what it wants to show. Each shard's share is proportional
+/// to the number of buckets it owns.
 const BACKLOG_BYTES_MAX: usize = 4 << 20;
-/// Rows and records that are read before others have a turn: a tenth of a millisecond. What is in memory is read without any other pause.
+/// The number of rows and records read between yields, about 0.1 ms of work. Reads from memory would not yield
+/// otherwise.
 const READ_IN_A_TURN: usize = 64;
-/// Conversations that are looked at ahead of a fence in as long.
+/// The number of conversations prefetched between yields before a fence is set, which takes about as long.
 const WARMED_IN_A_TURN: usize = 32;
 
-/// What was true when the announcement took effect.
+/// A snapshot of the state at the moment a subscription took effect.
 pub(super) struct Fence {
     announcement: Announcement,
     shard: ShardId,
     as_of: LogIndex,
-    /// Newest first; their unread counts are still to be made.
+    /// Newest first. The unread counts are not filled in yet.
     rows: Vec<ConversationSummary>,
-    /// What each of them takes for that, and what of it is unsealed and was missed, if the device wants that.
+    /// For each row, the inputs for its unread count and, if the device wants bodies, the unsealed records it missed.
     rest: Vec<(Visible, UnreadSpan, Option<Missed>)>,
     sealed: Arc<SegmentSet>,
-    /// Newest records of a conversation to send.
+    /// The maximum number of records to send per conversation. The newest are chosen.
     backlog_records: u64,
-    /// Bytes of all of them.
+    /// The byte limit for all those records together.
     backlog_bytes: usize,
-    /// What ends this announcement.
+    /// The hub generation. The subscription ends when it changes.
     pub generation: Generation,
 }
 
 impl Fence {
-    /// Puts the connection into the audience and notes what changed after its cursor; `None`, and nothing is done, if the look is not
-    /// complete.
+    /// Adds the connection to the audience and captures what changed after its cursor. Returns `None` and does nothing
+    /// if the state view is incomplete.
     pub fn set(
         shard: ShardId,
         state: &Look<'_>,
@@ -82,8 +84,8 @@ impl Fence {
         Some(Fence { announcement, shard, as_of, rows, rest, sealed, backlog_records, backlog_bytes, generation })
     }
 
-    /// Reads the missed records and makes the unread counts. A conversation that rot has reached comes without records: whoever
-    /// reads its history is told.
+    /// Reads the missed records and computes the unread counts. A conversation affected by corruption is returned
+    /// without records. The error is reported when its history is read.
     pub async fn read(self, source: &impl RecordSource) -> Result<Attachment, Fault> {
         let mut attachment = Attachment { shard: self.shard, as_of: self.as_of, rows: self.rows, records: Vec::new() };
         let Announcement { user, cursor, .. } = self.announcement;
@@ -115,7 +117,8 @@ impl Fence {
     }
 }
 
-/// Looks in turns at what a fence is about to look at in one go, while the shard applies nothing: most of that time would be waits for memory.
+/// Warms the CPU cache with the rows a fence is about to read, yielding between chunks. The fence reads them in one go
+/// while blocking apply on the shard, and would otherwise spend most of that time on cache misses.
 pub(super) async fn warm_up(shard: &Shard, Announcement { user, cursor, bodies, .. }: Announcement) {
     let places = shard.look_in_memory(|state, _| state.places_of(user)).unwrap_or_default();
     for some in places.chunks_exact(WARMED_IN_A_TURN) {
@@ -129,7 +132,8 @@ pub(super) async fn warm_up(shard: &Shard, Announcement { user, cursor, bodies, 
     }
 }
 
-/// Those in which something has changed after the cursor, newest first. Sorted before rows are made of them, which are large.
+/// Returns the conversations that changed after the cursor, newest first. They are sorted before the rows are built,
+/// because rows are large.
 fn newest_changed<'a>(
     state: &Look<'_>,
     members: &[(ConversationId, &'a MemberRow)],
@@ -144,7 +148,7 @@ fn newest_changed<'a>(
     newest.into_iter().map(|(_, id, member)| (id, member)).collect()
 }
 
-/// A conversation, if something of it has changed after the cursor that the member may know of.
+/// Returns the conversation if it has a change after the cursor that the member is allowed to know about.
 pub(super) fn changed<'a>(
     state: &Look<'a>,
     id: ConversationId,
@@ -154,23 +158,24 @@ pub(super) fn changed<'a>(
     state.conversation(id).filter(|conversation| row::changed_after(conversation, member, cursor))
 }
 
-/// Since which record the user of this row is a member, if it is of a group and he is one now.
+/// If this is a group and the user is currently a member, returns the group and the seq_id from which they receive its
+/// records.
 pub(super) fn seat_in(id: ConversationId, member: &MemberRow) -> Option<(ConversationId, SeqId)> {
     let current = member.intervals.last().filter(|i| i.end.is_none() && is_group(id))?;
     Some((id, current.join.max(member.visible_from)))
 }
 
-/// Only groups have seats.
+/// Whether a conversation is a group. Only groups have subscriber lists.
 pub(super) fn is_group(id: ConversationId) -> bool {
     matches!(id.name(), Some(ConversationName::Group(_)))
 }
 
-/// What of a conversation is unsealed and above a cursor.
+/// A conversation's unsealed records above a cursor.
 struct Missed {
     first: Option<SeqId>,
-    /// Whether older records, which are sealed, may be above it too.
+    /// Whether older, sealed records may also be above the cursor.
     also_sealed: bool,
-    /// What of the conversation is gone.
+    /// Tracks what has been removed from the conversation.
     upkeep: Option<Arc<Upkeep>>,
 }
 
@@ -182,7 +187,8 @@ impl Missed {
         Missed { first, also_sealed: first == oldest && oldest != Some(SeqId(1)), upkeep }
     }
 
-    /// What of it a member may see. Of what is sealed it may begin a little too early: who reads it compares indexes.
+    /// Returns the missed ranges that a member may see. For sealed records the range may start slightly too early, so
+    /// the caller must filter by index.
     fn visible(
         &self,
         (conversation, visible): (ConversationId, &Visible),
@@ -196,7 +202,7 @@ impl Missed {
     }
 }
 
-/// The newest of what a conversation's member missed, ascending.
+/// Returns the newest records a member missed in a conversation, in ascending order.
 async fn backlog(
     source: &impl RecordSource,
     of: (ConversationId, &Visible),

@@ -1,15 +1,20 @@
-//! Who of the announced users hears a record.
+//! The audience of a shard: the subscribed users and the records each of them receives.
 //!
-//! It is kept at the *dispatcher's* position in the tail, not at what is applied: a leaver is in the audience until the
-//! tail has passed the leave record. What always holds, from the index on at which a user was first announced: the seats
-//! of a group are exactly the announced users whose current interval began at or before the record being dispatched.
-//! Below that index a seat may be there that should not (the gateway drops what is at or below the announcement's
-//! answer), and none is missing that would be needed above it.
+//! The audience reflects the *dispatcher's* position in the tail rather than the applied state. A user who leaves a
+//! group stays in the audience until the tail has passed the leave record.
 //!
-//! Who has no conversation on the shard need not be here: he comes with his first ([`super::whereabouts`]).
+//! A `Seat` is a subscribed user's entry in a group's subscriber list. Invariants:
 //!
-//! 1:1s have no seats: both users are in the conversation's name. So a 1:1 that opens without a membership record
-//! needs no upkeep here, and most records cost two probes and nothing else.
+//! - From the index at which a user first subscribed, a group's seats are exactly the subscribed users whose current
+//!   membership interval began at or before the record being dispatched.
+//! - Below that index there may be extra seats, which is harmless because the gateway drops everything at or below the
+//!   index of the subscription's response. No seat needed above that index is missing.
+//!
+//! A user with no conversation on the shard need not be in the audience, and is added with their first one (see
+//! [`super::whereabouts`]).
+//!
+//! 1:1s have no seats, because the conversation id contains both users. So a 1:1 that opens without a membership record
+//! needs no bookkeeping here, and most records cost just two hash lookups.
 
 use hashbrown::HashSet;
 use logstore::id::{ConnectionId, ConversationId, ConversationName, SeqId, UserId};
@@ -20,7 +25,7 @@ use super::crowd::Lists;
 use super::map::Map;
 use super::seats::{Seat, Seats};
 
-/// A connection of an announced user.
+/// A connection of a subscribed user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Listener {
     /// The gateway that holds it.
@@ -31,7 +36,7 @@ pub struct Listener {
 
 pub(super) type Listeners = SmallVec<[Listener; 1]>;
 
-/// The announced users of one shard, and the groups they are in.
+/// The users subscribed to one shard, and the groups they are in.
 #[derive(Default)]
 pub(super) struct Audience {
     users: Map<UserId, Announced>,
@@ -46,14 +51,14 @@ struct Announced {
 }
 
 impl Audience {
-    /// Whether nobody is announced.
+    /// Whether there are no subscribers.
     pub fn is_empty(&self) -> bool {
         self.users.is_empty()
     }
 
-    /// Adds a connection. `groups` are the groups in which the user is a member as of the announcement, with the record
-    /// that began each membership. Seats that he has stay as they are: they are kept by the tail, and what is applied already
-    /// may be ahead of what his other connections have been sent.
+    /// Adds a connection. `groups` lists the groups the user belongs to at the time of subscribing, each with the
+    /// record that began the membership. The user's existing seats are left unchanged. The tail maintains them, and the
+    /// applied state may be ahead of what the user's other connections have been sent.
     pub fn announce(
         &mut self,
         listener: Listener,
@@ -78,19 +83,19 @@ impl Audience {
         }
     }
 
-    /// Asks memory for where a user is about to be announced.
+    /// Prefetches the slot of a user who is about to subscribe.
     #[inline]
     pub fn ask_for_user(&self, user: UserId) {
         self.users.ask_for(user);
     }
 
-    /// Asks memory for a group in which somebody is about to be seated.
+    /// Prefetches the slot of a group that is about to get a seat.
     #[inline]
     pub fn ask_for_group(&self, group: ConversationId) {
         self.groups.ask_for(group);
     }
 
-    /// Takes over everybody of another audience of the same shard, as of the same entry.
+    /// Merges in another audience of the same shard that is at the same entry.
     pub fn take_in(&mut self, other: Audience) {
         let mut known = HashSet::new();
         for (user, announced) in other.users.into_rows() {
@@ -110,8 +115,9 @@ impl Audience {
         }
     }
 
-    /// Seats a user whom the record at `seq` made a member; called before that record is dispatched. If he has a seat he was
-    /// announced later, and it may begin too late for his other connections.
+    /// Adds a seat for a user who became a member through the record at `seq`. Must be called before that record is
+    /// dispatched. An existing seat comes from a later subscription and may start too late for the user's other
+    /// connections, so its start is moved back.
     pub fn join_earlier(&mut self, group: ConversationId, user: UserId, seq: SeqId) {
         self.join(group, user, seq);
         if let Some(seats) = self.groups.get_mut(group) {
@@ -119,12 +125,12 @@ impl Audience {
         }
     }
 
-    /// Removes a connection, and the user with the last one. An unknown connection changes nothing.
+    /// Removes a connection, and the user too if it was their last. Unknown connections are ignored.
     pub fn detach(&mut self, listener: Listener, user: UserId) {
         self.take_out(user, |other| *other == listener);
     }
 
-    /// Who has a connection at a gateway.
+    /// Returns the users with a connection at `gateway`.
     pub fn users_at(&self, gateway: GatewayId) -> Vec<UserId> {
         let is_there = |announced: &Announced| announced.listeners.iter().any(|l| l.gateway == gateway);
         self.users.iter().filter(|(_, announced)| is_there(announced)).map(|(user, _)| *user).collect()
@@ -135,7 +141,7 @@ impl Audience {
         users.iter().for_each(|&user| self.take_out(user, |listener| listener.gateway == gateway));
     }
 
-    /// Removes some of a user's connections, and him with the last one.
+    /// Removes the user's connections that match `is_gone`, and the user too if none remain.
     fn take_out(&mut self, user: UserId, is_gone: impl Fn(&Listener) -> bool) {
         let Some(announced) = self.users.get_mut(user) else { return };
         announced.listeners.retain(|listener| !is_gone(listener));
@@ -151,7 +157,7 @@ impl Audience {
         }
     }
 
-    /// Seats a user from `seq` on, unless he has a seat.
+    /// Adds a seat for a user starting at `seq`, unless they already have one.
     pub fn join(&mut self, group: ConversationId, user: UserId, seq: SeqId) {
         let Some(announced) = self.users.get_mut(user) else { return };
         let seats = self.groups.or_default(group);
@@ -161,8 +167,8 @@ impl Audience {
         }
     }
 
-    /// Unseats a user whom a record made leave; called after that record is dispatched. If the user came back
-    /// before the announcement, the record of that is still to come and seats him again.
+    /// Removes the seat of a user who left. Must be called after the leave record is dispatched. If the user rejoined
+    /// before subscribing, the join record is still to come and will add the seat again.
     pub fn leave(&mut self, group: ConversationId, user: UserId) {
         #[cfg(feature = "plants")]
         if logstore::plants::is_planted(logstore::plants::Plant::IgnoreLeave) {
@@ -173,7 +179,7 @@ impl Audience {
         self.remove_seat(group, user);
     }
 
-    /// Calls `hear` for every listener of a record; those that a large group has are in the lists that are returned instead.
+    /// Calls `hear` for every listener of a record. For a large group, the listeners are returned as lists instead.
     #[must_use]
     pub fn each(&mut self, conversation: ConversationId, seq: SeqId, mut hear: impl FnMut(Listener)) -> Lists {
         match conversation.name() {
@@ -194,14 +200,14 @@ impl Audience {
         Lists::new()
     }
 
-    /// Calls `hear` for every connection of those who are in a conversation now.
+    /// Calls `hear` for every connection of the conversation's current members.
     pub fn each_now(&mut self, conversation: ConversationId, mut hear: impl FnMut(Listener)) {
         for (gateway, crowd) in self.each(conversation, SeqId(u64::MAX), &mut hear) {
             crowd.connections().iter().for_each(|&connection| hear(Listener { gateway, connection }));
         }
     }
 
-    /// Calls `hear` for every listener of a record at `upto` whose membership began after another record.
+    /// Calls `hear` for every listener of the record at `upto` whose membership began after the record at `after`.
     pub fn each_later(&self, conversation: ConversationId, after: SeqId, upto: SeqId, hear: impl FnMut(Listener)) {
         let seats = self.groups.get(conversation).map_or(&[][..], Seats::as_slice);
         let later = seats.iter().filter(|seat| seat.join > after && seat.join <= upto);
@@ -224,7 +230,7 @@ impl Audience {
     }
 }
 
-/// Adds a connection; `false`: it was there.
+/// Adds a connection. Returns `false` if it was already present.
 pub(super) fn add_to(listeners: &mut Listeners, listener: Listener) -> bool {
     let is_new = !listeners.contains(&listener);
     if is_new {

@@ -1,7 +1,12 @@
-//! The connections of a large group, one list a gateway: what is said there is handed over with the lists, and nobody is looked for.
+//! Subscriber lists for large groups, one per gateway. Records are handed over together with these shared lists, so no
+//! per-member lookup is needed.
 //!
-//! What always holds: a list that was handed out never changes; as long as nobody comes or goes every record has the same one; the next
-//! one says who has come and gone since. So whoever keeps the last one learns the difference without comparing them.
+//! Invariants:
+//!
+//! - A list never changes once it has been handed out.
+//! - All records share the same list until a connection is added or removed.
+//! - Each list records what was added and removed since its predecessor, so a holder of the previous list gets the
+//!   difference without comparing the two.
 
 use std::mem::take;
 use std::sync::{Arc, Weak};
@@ -11,27 +16,28 @@ use smallvec::SmallVec;
 
 use super::{GatewayId, Listener};
 
-/// So many may come and go in a silent group before its list is made anew without a record that needs it.
+/// An idle group can accumulate at least this many changes before its list is rebuilt without a record needing it.
 const CHANGES_MIN: usize = 64;
 
-/// Connections of one gateway that hear what is said in a large group.
+/// The connections at one gateway that receive a large group's records.
 #[derive(Debug, Default)]
 pub struct Crowd {
-    /// They ascend.
+    /// In ascending order.
     connections: Vec<ConnectionId>,
-    /// What it was made of, and who has come and gone since. Both ascend.
+    /// The previous list, and the connections added and removed since, both in ascending order.
     before: Weak<Crowd>,
     came: Vec<ConnectionId>,
     gone: Vec<ConnectionId>,
 }
 
 impl Crowd {
-    /// Who they are, ascending.
+    /// Returns the connections in ascending order.
     pub fn connections(&self) -> &[ConnectionId] {
         &self.connections
     }
 
-    /// The same after some have come (`true`) and gone (`false`). What is said last of somebody counts.
+    /// Returns a new list with connections added (`true`) and removed (`false`). The last change for each connection
+    /// wins.
     pub fn after(self: &Arc<Crowd>, mut changes: Vec<(ConnectionId, bool)>) -> Arc<Crowd> {
         changes.sort_by_key(|(connection, _)| *connection);
         let connections = Vec::with_capacity(self.connections.len() + changes.len());
@@ -52,7 +58,8 @@ impl Crowd {
         Arc::new(next)
     }
 
-    /// Who has come and who has gone since another list of the same group; both ascend.
+    /// Returns the connections added and removed since `other`, another list of the same group. Both are in ascending
+    /// order.
     pub fn since(self: &Arc<Crowd>, other: &Arc<Crowd>) -> (Vec<ConnectionId>, Vec<ConnectionId>) {
         if Arc::ptr_eq(self, other) {
             return (Vec::new(), Vec::new());
@@ -64,7 +71,7 @@ impl Crowd {
     }
 }
 
-/// Those of one list that are not in another; both ascend.
+/// Returns the items of `list` that are not in `other`. Both must be in ascending order.
 fn only_in(list: &[ConnectionId], other: &[ConnectionId]) -> Vec<ConnectionId> {
     let mut others = other.iter().peekable();
     let is_alone = |one: &ConnectionId| {
@@ -77,7 +84,7 @@ fn only_in(list: &[ConnectionId], other: &[ConnectionId]) -> Vec<ConnectionId> {
 /// Lists by gateway.
 pub(super) type Lists = Vec<(GatewayId, Arc<Crowd>)>;
 
-/// The lists of one group, kept as its members' connections come and go.
+/// The lists of one group, updated as its members connect and disconnect.
 #[derive(Default)]
 pub(super) struct Crowds(SmallVec<[Kept; 1]>);
 
@@ -85,14 +92,14 @@ pub(super) struct Crowds(SmallVec<[Kept; 1]>);
 struct Kept {
     gateway: GatewayId,
     crowd: Arc<Crowd>,
-    /// Who has come since (`true`), and gone.
+    /// Connections added (`true`) and removed (`false`) since `crowd` was built.
     changes: Vec<(ConnectionId, bool)>,
-    /// How many there are, with the changes.
+    /// The number of connections, including pending changes.
     count: usize,
 }
 
 impl Crowds {
-    /// A connection of a member is there.
+    /// Adds a member's connection.
     pub fn come(&mut self, listener: Listener) {
         let known = self.0.iter().position(|kept| kept.gateway == listener.gateway);
         let at = known.unwrap_or_else(|| {
@@ -103,7 +110,7 @@ impl Crowds {
         self.0[at].note(listener.connection, true);
     }
 
-    /// One that was there is gone. A gateway without any is forgotten.
+    /// Removes a connection that was added earlier. A gateway with no connections left is dropped.
     pub fn go(&mut self, listener: Listener) {
         let Some(at) = self.0.iter().position(|kept| kept.gateway == listener.gateway) else { return };
         self.0[at].count -= 1;
@@ -114,12 +121,12 @@ impl Crowds {
         }
     }
 
-    /// All of them.
+    /// Returns the current lists.
     pub fn all(&mut self) -> Lists {
         self.0.iter_mut().map(|kept| (kept.gateway, kept.settled())).collect()
     }
 
-    /// All but some.
+    /// Returns the current lists without the listeners in `some`.
     pub fn all_but(&mut self, some: &[Listener]) -> Lists {
         let mut lists = self.all();
         for (gateway, crowd) in &mut lists {

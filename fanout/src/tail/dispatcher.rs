@@ -1,4 +1,4 @@
-//! The task that follows one shard's tail and hands out what it finds.
+//! The dispatcher: a task that follows one shard's tail and hands deliveries to the gateways.
 
 use std::sync::Arc;
 
@@ -15,12 +15,12 @@ use crate::service::is_told;
 
 type Sink = Arc<dyn TailSink>;
 
-/// The gateways that follow this node. Few: one on a single node.
+/// The gateways that follow this node. There are only a few, and just one in a single-node deployment.
 #[derive(Default)]
 pub(super) struct Sinks(RwLock<SmallVec<[(GatewayId, Sink); 1]>>);
 
 impl Sinks {
-    /// Adds a gateway, in place of one of the same id.
+    /// Adds a gateway, replacing any with the same id.
     pub fn add(&self, gateway: GatewayId, sink: Sink) {
         let mut sinks = self.0.write();
         sinks.retain(|(id, _)| *id != gateway);
@@ -32,12 +32,12 @@ impl Sinks {
         self.0.read().iter().any(|(id, _)| *id == gateway)
     }
 
-    /// Takes a gateway out.
+    /// Removes a gateway.
     pub fn remove(&self, gateway: GatewayId) {
         self.0.write().retain(|(id, _)| *id != gateway);
     }
 
-    /// Calls `use_it` with a gateway's sink, if it is registered; no lock is held meanwhile.
+    /// Calls `use_it` with a gateway's sink, if it is registered. No lock is held during the call.
     pub fn with(&self, gateway: GatewayId, use_it: impl FnOnce(&dyn TailSink)) {
         let sink = self.0.read().iter().find(|(id, _)| *id == gateway).map(|(_, sink)| Arc::clone(sink));
         if let Some(sink) = sink {
@@ -51,7 +51,7 @@ impl Sinks {
     }
 }
 
-/// What the dispatcher does next.
+/// The dispatcher's next piece of work.
 enum Next {
     Step(TailStep),
     Join(Joining),
@@ -87,7 +87,7 @@ pub(super) async fn run(
             Some(Next::Join(joining)) => joining.join(&tail, &sinks).await,
             None => return,
         }
-        // A tail that always has more must not keep its worker from the connections it feeds.
+        // Yield so that a constantly busy tail does not starve the connections it feeds on the same worker.
         tokio::task::yield_now().await;
     }
 }
@@ -109,15 +109,16 @@ pub(super) fn hand_out(deliveries: Deliveries, sinks: &Sinks) {
     }
 }
 
-/// Conversations came to be there that no record speaks of: who is connected learns of them, and is seated in them, by announcing
-/// anew. Rare: an import ends with it.
+/// Makes all connections resubscribe. This is needed when conversations appear without any record for them, since
+/// resubscribing is how connected users learn of them and get their seats. It is rare, and happens at the end of an
+/// import.
 fn announce_anew(tail: &ShardTail, index: LogIndex, sinks: &Sinks) {
     tail.hub.lock().reset();
     sinks.each(|sink| sink.reset(tail.id, index));
 }
 
-/// For each of an entry's cursors, whether the other members are told of it. The rows were in memory when the entry was applied
-/// and are so still, unless the tail is far behind.
+/// Returns, for each cursor in an entry, whether the other members are notified of it. The rows were in memory when the
+/// entry was applied, and still are unless the tail is far behind.
 pub(super) async fn told_to_all(tail: &ShardTail, batch: &TailBatch, is_heard: bool) -> SmallVec<[bool; 16]> {
     let cursors = &batch.applied.cursors;
     if cursors.is_empty() || !is_heard {

@@ -1,7 +1,13 @@
-//! Shards with entries that no dispatcher has seen, as after a start or a lost tail, and the surveys that make up for them.
+//! Gaps in the membership Bloom filters, and the surveys that close them. A shard has a gap when it has entries that no
+//! dispatcher has seen, such as after startup or a lost tail. A survey scans the shard and adds its users to the
+//! filter.
 //!
-//! What always holds: a gap is closed only by a survey that began after it opened, and has marked everybody; one survey runs at a time. A
-//! shard that cannot be surveyed, or has more rows than marks can tell apart, keeps its gap: everybody is announced to it.
+//! Invariants:
+//!
+//! - A gap is closed only by a survey that started after it opened and has added every user.
+//! - Only one survey runs at a time.
+//! - A shard that cannot be surveyed, or has too many rows for the filter to be useful, keeps its gap. Every connection
+//!   then subscribes to it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,28 +22,28 @@ use super::marks::{Lanes, Marks};
 use super::whereabouts::Whereabouts;
 use crate::give_way;
 
-/// Those of a node.
+/// The open gaps of a node.
 #[derive(Default)]
 pub(super) struct Gaps {
     open: Mutex<Open>,
-    /// Of the shards that have one.
+    /// The lanes of the shards that have a gap.
     lanes: AtomicU64,
     opened: Notify,
 }
 
 #[derive(Default)]
 struct Open {
-    /// Of each shard the newest.
+    /// The newest gap of each shard.
     gaps: BTreeMap<ShardId, Gap>,
     newest: Gap,
 }
 
-/// They are counted as they open, from 1.
+/// A gap's number. Gaps are numbered from 1 in the order they open.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Gap(u64);
 
 impl Gaps {
-    /// Entries of a shard were not seen.
+    /// Records that some of a shard's entries were not seen.
     pub fn open(&self, shard: ShardId) -> Gap {
         let open = &mut *self.open.lock();
         open.newest.0 += 1;
@@ -47,7 +53,7 @@ impl Gaps {
         open.newest
     }
 
-    /// Everybody is marked who had a row on the shard when this gap opened.
+    /// Closes `gap`. Every user who had a row on the shard when it opened must be in the filter by now.
     pub fn close(&self, shard: ShardId, gap: Gap) {
         let open = &mut *self.open.lock();
         if open.gaps.get(&shard) == Some(&gap) {
@@ -56,7 +62,7 @@ impl Gaps {
         }
     }
 
-    /// The shards that have one.
+    /// Returns the lanes of the shards that have a gap.
     pub fn lanes(&self) -> Lanes {
         Lanes(self.lanes.load(Ordering::Acquire))
     }
@@ -77,7 +83,7 @@ impl Gaps {
     }
 }
 
-/// Tries once to close each gap, for ever.
+/// Runs forever, making one attempt to close each gap.
 pub(super) async fn survey_all(sequencer: Arc<Sequencer>, whereabouts: Arc<Whereabouts>) {
     let mut tried = Gap::default();
     loop {
@@ -92,7 +98,7 @@ pub(super) async fn survey_all(sequencer: Arc<Sequencer>, whereabouts: Arc<Where
     }
 }
 
-/// Whether everybody is marked.
+/// Adds a shard's users to the filter. Returns whether all of them were added.
 async fn survey(shard: &Shard, marks: &Marks) -> sequencer::Result<bool> {
     let (mut survey, mut found) = (shard.survey(), 0);
     while let Some(users) = survey.next().await? {

@@ -1,4 +1,5 @@
-//! What one shard's applied entries become for each gateway. Pure: no task, no clock, no lock.
+//! The hub turns one shard's applied entries into deliveries for each gateway. It is pure logic, with no tasks, clocks
+//! or locks.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,19 +13,19 @@ use smallvec::SmallVec;
 use super::audience::{Audience, Listener};
 use super::{Crowd, Delivery, GatewayId, Target};
 
-/// The deliveries of one entry, one a gateway that has anyone in its audience.
+/// The deliveries of one entry, one for each gateway that has a recipient.
 pub type Deliveries = SmallVec<[(GatewayId, Delivery); 1]>;
 
-/// Receipts for one gateway: each cursor with its range of the connections beside them.
+/// Receipts for one gateway. Each cursor comes with its range of `connections`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReceiptsOut {
-    /// Cursors, and whom to tell.
+    /// The cursors and their recipients.
     pub receipts: Vec<(CursorMoved, Range<u32>)>,
-    /// Connections, flat.
+    /// The recipients of all cursors, concatenated.
     pub connections: Vec<ConnectionId>,
 }
 
-/// Which announcements are in force: a reset ends all of them.
+/// A counter that identifies the current set of subscriptions. A reset increments it, ending all of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Generation(u64);
 
@@ -37,23 +38,23 @@ pub struct Hub {
 }
 
 impl Hub {
-    /// A hub without an audience.
+    /// Creates a hub with an empty audience.
     pub fn new(shard: ShardId) -> Hub {
         Hub { shard, ..Hub::default() }
     }
 
-    /// Whether nobody is announced.
+    /// Whether there are no subscribers.
     pub fn is_empty(&self) -> bool {
         self.audience.is_empty()
     }
 
-    /// Who is announced.
+    /// Returns the subscribers.
     pub(super) fn audience(&self) -> &Audience {
         &self.audience
     }
 
-    /// Puts a connection into the audience. `groups`: where its user is a member now, and since which record; taken from
-    /// the same applied state whose index the answer will state.
+    /// Adds a connection to the audience. `groups` lists the user's current groups, each with the record that began the
+    /// membership. It must come from the same applied state whose index the response will report.
     pub fn announce(
         &mut self,
         listener: Listener,
@@ -64,33 +65,34 @@ impl Hub {
         self.generation
     }
 
-    /// Takes a connection out of the audience.
+    /// Removes a connection from the audience.
     pub fn detach(&mut self, listener: Listener, user: UserId) {
         self.audience.detach(listener, user);
     }
 
-    /// Who has a connection at a gateway.
+    /// Returns the users with a connection at `gateway`.
     pub fn users_at(&self, gateway: GatewayId) -> Vec<UserId> {
         self.audience.users_at(gateway)
     }
 
-    /// Takes the connections that these users have at a gateway out of the audience.
+    /// Removes these users' connections at `gateway` from the audience.
     pub fn forget(&mut self, gateway: GatewayId, users: &[UserId]) {
         self.audience.forget(gateway, users);
     }
 
-    /// Forgets everyone: a part of the tail was lost, and with it who joined and left.
+    /// Drops all subscribers. Used when part of the tail was lost, along with the joins and leaves in it.
     pub fn reset(&mut self) {
         self.audience = Audience::default();
         self.generation.0 += 1;
     }
 
-    /// Whether announcements of a generation are still in force.
+    /// Whether subscriptions made in `generation` are still valid.
     pub fn is_current(&self, generation: Generation) -> bool {
         self.generation == generation
     }
 
-    /// The deliveries of the next entry. `told_to_all`: for each of its cursors, whether the other members are told too.
+    /// Returns the deliveries of the next entry. `told_to_all` says, for each of its cursors, whether the other members
+    /// are notified too.
     pub fn dispatch(&mut self, batch: &Arc<TailBatch>, told_to_all: &[bool]) -> Deliveries {
         let mut out = Out { shard: self.shard, batch, deliveries: SmallVec::new() };
         if self.audience.is_empty() {
@@ -98,8 +100,8 @@ impl Hub {
         }
         let mut previous = None;
         for (position, record) in batch.applied.records.iter().enumerate() {
-            // Only membership records change an audience: a message after a message goes where that one went. What changes a message is for
-            // those who see that one.
+            // Only membership records change the audience, so consecutive messages in a conversation have the same
+            // recipients. Edits and reactions go to those who can see the message they change.
             let kind = record.head.kind;
             let is_alike = kind != RecordKind::MEMBERSHIP && kind != RecordKind::EDIT && kind != RecordKind::REACTED;
             let message = is_alike.then_some(record.head.conversation);
@@ -116,8 +118,8 @@ impl Hub {
         out.deliveries
     }
 
-    /// Takes an entry back, after those that follow it: the audience is who would have heard the next one before it. Nothing is known of
-    /// members who have left by now but that they were members.
+    /// Rewinds the audience to its state before `batch`. Later entries must have been rewound already. For members who
+    /// have since left, the start of their membership is unknown, so their seats start at 0.
     pub fn take_back(&mut self, batch: &TailBatch) {
         for record in batch.applied.records.iter().rev() {
             let (group, change) = (record.head.conversation, membership(record).unwrap_or_default());
@@ -126,12 +128,13 @@ impl Hub {
         }
     }
 
-    /// Takes over everybody of another hub of this shard that is as far as this one.
+    /// Merges in the subscribers of another hub of this shard that is at the same position.
     pub fn take_in(&mut self, other: Hub) {
         self.audience.take_in(other.audience);
     }
 
-    /// Receipts to pass on now, not yet in the log; those of `told_to_all` conversations only.
+    /// Returns the receipts to forward immediately, before they are in the log. Pass only cursors of `told_to_all`
+    /// conversations.
     pub fn receipts(&mut self, cursors: &[CursorMoved]) -> SmallVec<[(GatewayId, ReceiptsOut); 1]> {
         let mut out: SmallVec<[(GatewayId, ReceiptsOut); 1]> = SmallVec::new();
         for cursor in cursors {
@@ -169,7 +172,7 @@ impl Hub {
     }
 }
 
-/// What a membership record says; `None` for every other record.
+/// Decodes the body of a membership record. Returns `None` for any other record.
 fn membership(record: &CommittedRecord) -> Option<MembershipBody> {
     if record.head.kind != RecordKind::MEMBERSHIP {
         return None;
@@ -178,18 +181,19 @@ fn membership(record: &CommittedRecord) -> Option<MembershipBody> {
     Some(body.expect("apply makes the body of every membership record"))
 }
 
-/// Calls `tell` for who learns of a cursor: its user's connections, and the other members' if `widely`; what he keeps for himself is
-/// for his own.
+/// Calls `tell` for each recipient of a cursor move: the user's own connections and, if `widely`, those of the other
+/// members. Private conversation settings go only to the user's own connections.
 fn each_told(audience: &mut Audience, cursor: &CursorMoved, widely: bool, mut tell: impl FnMut(Listener)) {
     if cursor.kept.is_none() && widely {
-        // Members who joined after the cursor's record are told as well: a cursor is a number, not a record.
+        // Members who joined after the cursor's record are notified too, since a cursor is only a number and reveals no
+        // content.
         audience.each_now(cursor.conversation, tell);
     } else {
         audience.each_of(cursor.user, &mut tell);
     }
 }
 
-/// Deliveries being filled.
+/// Deliveries under construction.
 struct Out<'a> {
     shard: ShardId,
     batch: &'a Arc<TailBatch>,
@@ -197,7 +201,7 @@ struct Out<'a> {
 }
 
 impl Out<'_> {
-    /// Adds a listener to a record's targets. Records come in order.
+    /// Adds a listener to a record's targets. Records must be added in order.
     fn record(&mut self, position: u32, is_veiled: bool, listener: Listener) {
         let delivery = self.delivery(listener.gateway);
         let end = delivery.connections.len() as u32;
@@ -210,7 +214,7 @@ impl Out<'_> {
         }
     }
 
-    /// Adds all of a large group that a gateway has to a record's targets.
+    /// Adds a large group's whole list for one gateway to a record's targets.
     fn crowd(&mut self, position: u32, gateway: GatewayId, crowd: Arc<Crowd>) {
         let delivery = self.delivery(gateway);
         let (target, end) = (delivery.targets.len() as u32, delivery.connections.len() as u32);
@@ -218,7 +222,7 @@ impl Out<'_> {
         delivery.crowds.push((target..target + 1, crowd));
     }
 
-    /// The record goes where the one before it went.
+    /// Gives a record the same recipients as the previous one.
     fn same_again(&mut self, position: u32) {
         for (_, delivery) in &mut self.deliveries {
             let target = delivery.targets.len() as u32;
@@ -251,7 +255,7 @@ impl Out<'_> {
     }
 }
 
-/// Adds a connection to a cursor's range, which is the last one. Cursors come one after the other.
+/// Adds a connection to a cursor's range, which must be the last one. Cursors are processed one at a time.
 fn push_receipt(
     receipts: &mut Vec<(CursorMoved, Range<u32>)>,
     connections: &mut Vec<ConnectionId>,
@@ -266,7 +270,8 @@ fn push_receipt(
     connections.push(connection);
 }
 
-/// The position of a gateway's part, made if missing. Gateways are few: one on a single node.
+/// Returns the index of a gateway's part, creating it if missing. There are only a few gateways, and just one in a
+/// single-node deployment.
 fn slot<T>(parts: &mut SmallVec<[(GatewayId, T); 1]>, gateway: GatewayId, new: impl FnOnce() -> T) -> usize {
     let at = parts.iter().position(|(g, _)| *g == gateway);
     at.unwrap_or_else(|| {

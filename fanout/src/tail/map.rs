@@ -1,9 +1,11 @@
-//! A hash map that can be told which key comes next.
+//! A hash map that supports prefetching a key.
 //!
-//! Somebody who is announced is new to it, and as a rule neither the tags that find him a slot nor that slot are in the processor's cache: two
-//! waits, one after the other. Asked for ahead they are one, and pass beside others.
+//! A new subscriber is not in the map yet, and usually neither the control tags that locate a slot nor the slot itself
+//! are in the CPU cache. That makes two consecutive cache misses. Prefetching overlaps them with each other and with
+//! other work.
 //!
-//! What always holds: where a slot is likely to be is a guess, from how `hashbrown` lays a table out. A wrong one costs time and nothing else.
+//! The slot's address is only a guess based on `hashbrown`'s table layout. A wrong guess costs time but never affects
+//! correctness.
 
 use std::hash::{BuildHasher, Hash};
 use std::hint::black_box;
@@ -12,11 +14,11 @@ use std::ptr;
 use hashbrown::{DefaultHashBuilder, HashTable};
 use sequencer::store::ask_for_lines;
 
-/// Values by key, in no order.
+/// An unordered map from keys to values.
 pub(super) struct Map<K, V> {
     hasher: DefaultHashBuilder,
     rows: HashTable<(K, V)>,
-    /// The address of slot 0; the others lie below it.
+    /// The address of slot 0. The other slots are at lower addresses.
     first_slot: usize,
 }
 
@@ -41,7 +43,7 @@ impl<K: Copy + Eq + Hash, V: Default> Map<K, V> {
         self.rows.find_mut(self.hasher.hash_one(key), |row| row.0 == key).map(|row| &mut row.1)
     }
 
-    /// The value of a key, made if there is none.
+    /// Returns the value for a key, inserting the default if there is none.
     pub fn or_default(&mut self, key: K) -> &mut V {
         let hash = |key: K| self.hasher.hash_one(key);
         let entry = self.rows.entry(hash(key), |row| row.0 == key, |row| hash(row.0));
@@ -67,7 +69,7 @@ impl<K: Copy + Eq + Hash, V: Default> Map<K, V> {
         self.rows.into_iter()
     }
 
-    /// Asks memory for a key's tags, and for the slot that it tries first and the next: three of four keys are in those.
+    /// Prefetches a key's control tags and the first two slots it probes. Three out of four keys are in those slots.
     #[inline]
     pub fn ask_for(&self, key: K) {
         let hash = self.hasher.hash_one(key);

@@ -1,4 +1,5 @@
-//! On which shards a user may have a conversation: a Bloom filter for each, laid so that one look asks all of them.
+//! Membership Bloom filters, which tell on which shards a user may have a conversation. There is one filter per shard,
+//! interleaved so that a single lookup queries all of them.
 //!
 //! ```text
 //!                     lane 63                lane 0
@@ -6,10 +7,11 @@
 //!                ├─▶  0 0 1 0 ··· 1 0 0 0 1 0
 //!                └─▶  1 0 1 0 ··· 0 0 0 0 1 0
 //!                     ─────────────────────── and
-//!                     0 0 1 0 ··· 0 0 0 0 1 0       where he may be
+//!                     0 0 1 0 ··· 0 0 0 0 1 0       where the user may be
 //! ```
 //!
-//! What always holds: a mark is never taken back. With more users than words nearly everybody may be anywhere: that is slow, and right.
+//! Invariant: a bit is never cleared. With more users than words, nearly every lookup is positive, which is slow but
+//! still correct.
 
 use std::hash::BuildHasher;
 use std::ops::{BitOr, Not};
@@ -18,20 +20,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use hashbrown::DefaultHashBuilder;
 use logstore::id::{ShardId, UserId};
 
-/// 8 MiB: of a lane with 100,000 users 1.5 % of all others seem to be there. Little in tests, which make thousands.
+/// The table takes 8 MiB. A lane with 100,000 users has a false positive rate of 1.5%. It is smaller in tests, which
+/// create thousands of tables.
 const WORDS_LOG2: u32 = if cfg!(test) { 10 } else { 20 };
 
-/// Some shards. Beyond 64 several share a lane, and what is said of it is said of each.
+/// A set of shards, one bit (lane) each. With more than 64 shards, several share a lane, and whatever holds for the
+/// lane holds for each of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lanes(pub u64);
 
 impl Lanes {
-    /// That of one shard.
+    /// Returns the lane of one shard.
     pub fn of(shard: ShardId) -> Lanes {
         Lanes(1 << (u32::from(shard.0) % u64::BITS))
     }
 
-    /// Whether a shard's is among them.
+    /// Whether the set contains a shard's lane.
     pub fn has(self, shard: ShardId) -> bool {
         self.0 & Lanes::of(shard).0 != 0
     }
@@ -53,33 +57,35 @@ impl Not for Lanes {
     }
 }
 
-/// The filters. They order nothing: who has to see a mark has heard of it in another way.
+/// The filters. They provide no memory ordering, so a reader that must see a bit has to be synchronized with the writer
+/// by other means.
 pub(super) struct Marks {
     hasher: DefaultHashBuilder,
     words: Box<[AtomicU64]>,
 }
 
 impl Marks {
-    /// Of a lane with so many users 86 % of all others seem to be there.
+    /// A lane with this many users has a false positive rate of 86%.
     pub const USERS_MAX: usize = 1 << WORDS_LOG2;
 
-    /// Nobody is anywhere.
+    /// Creates empty filters.
     pub fn new() -> Marks {
         let words = std::iter::repeat_with(AtomicU64::default).take(1 << WORDS_LOG2).collect();
         Marks { hasher: DefaultHashBuilder::default(), words }
     }
 
-    /// Notes that a user has a conversation on a shard.
+    /// Records that a user has a conversation on a shard.
     pub fn set(&self, user: UserId, shard: ShardId) {
         for word in self.words_of(user) {
-            // Most are marked again and again, and a word that is only read stays with all cores.
+            // Check before writing. Most users are added repeatedly, and a word that is only read stays in every core's
+            // cache.
             if !Lanes(word.load(Ordering::Relaxed)).has(shard) {
                 word.fetch_or(Lanes::of(shard).0, Ordering::Relaxed);
             }
         }
     }
 
-    /// Where he may have one.
+    /// Returns the shards on which the user may have a conversation.
     pub fn of(&self, user: UserId) -> Lanes {
         Lanes(self.words_of(user).iter().fold(u64::MAX, |lanes, word| lanes & word.load(Ordering::Relaxed)))
     }

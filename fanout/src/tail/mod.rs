@@ -1,4 +1,5 @@
-//! From committed entries to deliveries: announcements, audiences, and the fence between catching up and live.
+//! Turns committed entries into deliveries. This covers subscriptions, audiences, and the fence between catch-up and
+//! live delivery.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -44,11 +45,11 @@ use marks::Lanes;
 use resume::Joining;
 use whereabouts::Whereabouts;
 
-/// A gateway process, as a shard's hub knows it.
+/// Identifies a gateway process to a shard's hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GatewayId(pub u64);
 
-/// A connection wants everything of one user on one shard from now on.
+/// A subscription: a connection's request to receive everything for one user on one shard from now on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Announcement {
     /// The gateway that holds it.
@@ -57,7 +58,7 @@ pub struct Announcement {
     pub connection: ConnectionId,
     /// Its user.
     pub user: UserId,
-    /// What the device has been told of this shard; 0: nothing.
+    /// The index up to which the device has received this shard, or 0 if it has nothing.
     pub cursor: LogIndex,
     /// Whether missed records are wanted too, or only rows.
     pub bodies: bool,
@@ -69,21 +70,23 @@ impl Announcement {
     }
 }
 
-/// The answer to an announcement: the fence, and what changed below it.
+/// The response to a subscription: the fence index and the changes up to it.
 #[derive(Clone, Debug)]
 pub struct Attachment {
     /// The shard.
     pub shard: ShardId,
-    /// The announcement took effect after this entry: live deliveries above it are complete.
+    /// The subscription took effect after this entry. Everything above it is delivered live.
     pub as_of: LogIndex,
     /// Rows that changed after the cursor.
     pub rows: Vec<ConversationSummary>,
-    /// Missed records, ascending within each conversation, in the order of `rows`; the newest of each up to a bound.
+    /// Missed records, in the order of `rows` and ascending within each conversation. Only the newest of each
+    /// conversation are included, up to a limit.
     pub records: Vec<Record>,
 }
 
-/// Deliveries of one applied entry to one gateway. The connection a record came over (its `origin`) is among its targets,
-/// so that each connection is shown every seq_id of a conversation; the gateway sends it no copy, it has its answer.
+/// The deliveries of one applied entry to one gateway. The connection that sent a record (its `origin`) is among the
+/// targets, so that every connection sees every seq_id of a conversation. The gateway sends it no copy, since it
+/// already gets the response to its send.
 #[derive(Clone, Debug)]
 pub struct Delivery {
     /// The shard.
@@ -92,16 +95,16 @@ pub struct Delivery {
     pub batch: Arc<TailBatch>,
     /// Which record goes to which connections (a range of `connections`).
     pub targets: Vec<Target>,
-    /// Connections, flat.
+    /// The recipients of all targets and receipts, concatenated.
     pub connections: Vec<ConnectionId>,
-    /// Which targets (a range of `targets`) are for all of a large group instead.
+    /// The targets (ranges of `targets`) that go to a large group's whole list instead.
     pub crowds: Vec<(Range<u32>, Arc<Crowd>)>,
-    /// Cursors to tell, and to whom (a range of `connections`).
+    /// Cursor moves and their recipients (a range of `connections`).
     pub receipts: Vec<(CursorMoved, Range<u32>)>,
 }
 
 impl Delivery {
-    /// Whom a target is for.
+    /// Returns the recipients of a target.
     pub fn listeners(&self, target: usize) -> &[ConnectionId] {
         let to = &self.targets[target].to;
         match self.crowds.iter().find(|(heard, _)| heard.contains(&(target as u32))) {
@@ -118,50 +121,52 @@ pub struct Target {
     pub record: u32,
     /// Range of `Delivery::connections`.
     pub to: Range<u32>,
-    /// It changes a message that they do not see: they are told which one, and nothing of what it says.
+    /// Whether the record changes a message these recipients cannot see. They learn which message it is, but none of
+    /// the content.
     pub is_veiled: bool,
 }
 
-/// Where a gateway takes deliveries, in order per shard. Calls must not block: a slow gateway buffers or resets itself.
+/// A gateway's receiver for deliveries, which arrive in order per shard. Calls must not block. A slow gateway has to
+/// buffer or reset itself.
 pub trait TailSink: Send + Sync + 'static {
-    /// The next entry's deliveries. Entries in which the gateway has no one are skipped.
+    /// Receives the next entry's deliveries. Entries with no recipient at this gateway are skipped.
     fn deliver(&self, delivery: Delivery);
 
-    /// Everything up to `floor` was missed: every connection on this shard is pending again and must announce anew with the
-    /// cursor told on it; deliveries go on above `floor`.
+    /// Signals that everything up to `floor` was missed. Every connection on this shard is pending again and must
+    /// resubscribe with the last cursor it was sent. Deliveries continue above `floor`.
     fn reset(&self, shard: ShardId, floor: LogIndex);
 
-    /// Receipts passed on before they are replicated: each cursor with its range of `connections`. Lossy by nature; the
-    /// replicated cursor follows in a delivery.
+    /// Receives receipts forwarded before they are replicated, each cursor with its range of `connections`. These may
+    /// be lost. The replicated cursor follows in a delivery.
     fn receipts(&self, shard: ShardId, receipts: Vec<(CursorMoved, Range<u32>)>, connections: Vec<ConnectionId>);
 
-    /// Something of the moment for these connections. Lossy: who reads slowly does without.
+    /// Receives an ephemeral event for these connections. Slow readers may miss it.
     fn hint(&self, hint: &Hint, connections: &[ConnectionId]);
 }
 
-/// What connections are told that is in no log.
+/// An ephemeral event for connections, which is not stored in any log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Hint {
-    /// Somebody is writing.
+    /// A user is typing.
     Typing {
-        /// Where.
+        /// The conversation.
         conversation: ConversationId,
-        /// Who.
+        /// The user who is typing.
         user: UserId,
     },
-    /// How present somebody is whom they watch.
+    /// The presence of a user whom the connections watch.
     Presence(Presence),
-    /// They are to close, and why. This one is not lost.
+    /// The connections must close, for the given reason. Unlike other hints, this one is never dropped.
     Leave(Fault),
 }
 
 /// The tails of all shards of this node.
 pub struct Tails {
-    /// Ascending.
+    /// In ascending order of shard id.
     tails: Vec<Arc<ShardTail>>,
     whereabouts: Arc<Whereabouts>,
     sinks: Arc<Sinks>,
-    /// Where cursors go that connections at other nodes are to hear of.
+    /// The channel for cursors to forward to connections on other nodes.
     others: OnceLock<mpsc::Sender<CursorMoved>>,
     presences: Presences,
     clock: Arc<dyn Clock>,
@@ -170,32 +175,32 @@ pub struct Tails {
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
-/// One shard, and who follows it.
+/// One shard and its subscribers.
 ///
-/// The hub is locked inside the shard's read lock (an announcement), never the other way round: the two would wait for
-/// each other.
+/// Lock order: a subscription locks the hub while holding the shard's read lock. Taking them in the opposite order
+/// would deadlock.
 struct ShardTail {
     id: ShardId,
     shard: Arc<Shard>,
     whereabouts: Arc<Whereabouts>,
     hub: Mutex<Hub>,
-    /// The last entry that was handed out, whoever heard of it.
+    /// The last entry dispatched, whether or not it had recipients.
     dispatched: AtomicU64,
-    /// To the dispatcher.
+    /// The channel to the dispatcher.
     joining: mpsc::Sender<Joining>,
 }
 
-/// How long an announcement waits for a replica that is behind its cursor.
+/// How long a subscription waits for a replica that is behind its cursor.
 const CATCH_UP_WAIT: Duration = Duration::from_millis(200);
-/// Gateways that come from other replicas at once: the others wait for their turn.
+/// The number of gateways that can be queued to move over from other replicas at once. Any others wait.
 const JOINING_MAX: usize = 4;
-/// Users of a gateway that is gone: a tenth of a millisecond.
+/// The number of a departed gateway's users removed between yields, about 0.1 ms of work.
 const FORGOTTEN_IN_A_TURN: usize = 128;
-/// Cursors on their way to other nodes. What finds no room comes with the log.
+/// The queue capacity for cursors forwarded to other nodes. Cursors that do not fit arrive through the log instead.
 const PASSED_MAX: usize = 1 << 14;
 
 impl Tails {
-    /// Starts one dispatcher per shard, and the survey of who has conversations where.
+    /// Starts one dispatcher per shard, and the survey that fills the membership Bloom filters.
     pub fn start(sequencer: Arc<Sequencer>, limits: Arc<Limits>) -> Arc<Tails> {
         let (stop, mut stopped) = watch::channel(false);
         let (sinks, whereabouts) = (Arc::new(Sinks::default()), Arc::new(Whereabouts::new()));
@@ -227,23 +232,23 @@ impl Tails {
         Arc::new(Tails { tails, whereabouts, sinks, others, presences, clock, limits, stop, tasks })
     }
 
-    /// Whether it is known of every shard who has no conversation there. Until then announcements cost more.
+    /// Whether the membership Bloom filters are complete for every shard. Until then, subscribing costs more.
     pub fn is_surveyed(&self) -> bool {
         self.whereabouts.gaps.lanes() == Lanes::default()
     }
 
-    /// Registers a gateway; deliveries to it begin with its first announcement.
+    /// Registers a gateway. Deliveries to it start with its first subscription.
     pub fn register(&self, gateway: GatewayId, sink: Arc<dyn TailSink>) {
         self.sinks.add(gateway, sink);
     }
 
-    /// Forgets a gateway, and every connection that it has announced: a few at a time, for everybody else's messages need the same locks.
-    /// Its id is not to be registered again.
+    /// Removes a gateway and all of its subscribed connections. They are removed a few at a time, because message
+    /// delivery needs the same locks. The id must not be registered again.
     pub async fn unregister(&self, gateway: GatewayId) {
         let gone = self.clock.now();
         self.sinks.remove(gateway);
         in_turns(self.presences.users_at(gateway), |some| self.presences.forget(gateway, some, gone)).await;
-        // Before the hubs: until then they may be put into one.
+        // Do this before the hubs, because until then its idle subscribers can still be moved into one.
         self.whereabouts.forget(gateway).await;
         for tail in &self.tails {
             let users = tail.hub.lock().users_at(gateway);
@@ -251,22 +256,22 @@ impl Tails {
         }
     }
 
-    /// Who is there.
+    /// Returns the presence table.
     pub fn presences(&self) -> &Presences {
         &self.presences
     }
 
-    /// Tells all devices of somebody that are connected through this node.
+    /// Sends a hint to all of a user's devices that are connected through this node.
     pub fn tell(&self, user: UserId, hint: &Hint) {
         self.presences.devices_of(user).iter().for_each(|device| self.tell_device(device, hint));
     }
 
-    /// Tells one device.
+    /// Sends a hint to one device.
     pub fn tell_device(&self, device: &Device, hint: &Hint) {
         self.sinks.with(device.gateway, |sink| sink.hint(hint, &[device.connection]));
     }
 
-    /// Tells the members of a conversation that are connected through this node that somebody writes there.
+    /// Sends a typing hint to the conversation's members that are connected through this node.
     pub fn typing(&self, shard: ShardId, conversation: ConversationId, user: UserId) {
         let Some(tail) = self.tail(shard) else { return };
         let listeners = tail.hub.lock().listeners(conversation);
@@ -275,13 +280,14 @@ impl Tails {
         }
     }
 
-    /// Of each shard the last entry that was handed out: whoever is announced has everything up to there, or will have it with his answer.
+    /// Returns the last dispatched entry of each shard. Every subscriber has everything up to it, or will get it in the
+    /// subscription's response.
     pub fn dispatched(&self) -> Vec<(ShardId, LogIndex)> {
         self.tails.iter().map(|tail| (tail.id, tail.dispatched())).collect()
     }
 
-    /// Announces a connection on one shard and reads what it missed. From here on the gateway may get deliveries for
-    /// this connection, also before this returns, and must hold them until it does, then drop those at or below `as_of`.
+    /// Subscribes a connection to one shard and reads what it missed. The gateway may get deliveries for the connection
+    /// even before this returns. It must hold them until then, and drop those at or below `as_of`.
     pub async fn announce(&self, shard: ShardId, announcement: Announcement) -> Result<Attachment, Fault> {
         let tail = self.tail(shard).ok_or_else(|| Fault::new(Code::BadField, format!("no shard {shard} here")))?;
         tail.catch_up(announcement.cursor, CATCH_UP_WAIT).await?;
@@ -299,17 +305,18 @@ impl Tails {
         Err(Fault::later(Code::Timeout, "the tail was cut meanwhile: announce again", Duration::from_millis(1)))
     }
 
-    /// Forgets a connection on all shards. Called when none of its announcements is under way any more: one that takes
-    /// effect later would stay.
+    /// Removes a connection from all shards. Call this only when it has no subscription in flight, because one that
+    /// takes effect later would never be removed.
     pub fn detach(&self, gateway: GatewayId, connection: ConnectionId, user: UserId) {
-        // A gateway that has lost its link may have announced the same connection over the next one.
+        // Match on the gateway id too, since a gateway that lost its link may have subscribed the same connection over
+        // a new one.
         let listener = Listener { gateway, connection };
         self.whereabouts.detach(listener, user);
         self.tails.iter().for_each(|tail| tail.hub.lock().detach(listener, user));
         self.presences.go(user, gateway, connection, self.clock.now());
     }
 
-    /// Tells the other members' connections of cursors that are not in the log yet, at whatever node they are.
+    /// Forwards cursors that are not in the log yet to the other members' connections, on any node.
     pub(crate) fn pass_on(&self, shard: ShardId, cursors: &[CursorMoved]) {
         self.pass_on_here(shard, cursors);
         let Some(others) = self.others.get() else { return };
@@ -318,14 +325,15 @@ impl Tails {
         }
     }
 
-    /// Cursors that are passed on here from now on, for whoever tells other nodes of them; only the first who asks is given any.
+    /// Returns a channel of the cursors forwarded from now on, for relaying to other nodes. Only the first caller
+    /// receives any.
     pub fn passed_on(&self) -> mpsc::Receiver<CursorMoved> {
         let (others, passed) = mpsc::channel(PASSED_MAX);
         let _ = self.others.set(others);
         passed
     }
 
-    /// Tells the members' connections at this node.
+    /// Forwards cursors to the members' connections on this node.
     pub fn pass_on_here(&self, shard: ShardId, cursors: &[CursorMoved]) {
         let Some(tail) = self.tail(shard) else { return };
         let receipts = tail.hub.lock().receipts(cursors);
@@ -334,7 +342,7 @@ impl Tails {
         }
     }
 
-    /// Stops what runs.
+    /// Stops the background tasks.
     pub async fn shutdown(&self) {
         self.stop.send_replace(true);
         let tasks = std::mem::take(&mut *self.tasks.lock());

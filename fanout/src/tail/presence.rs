@@ -1,7 +1,10 @@
-//! Which devices are connected through the gateways that follow this node, and who wants to hear of it.
+//! Presence: the devices connected through the gateways that follow this node, and the users watching them.
 //!
-//! What always holds: nothing of it is in the log, and what is lost of it is told anew; a gateway that is gone takes its devices with it;
-//! whoever watches does so for a while and renews it, so that nothing of him stays.
+//! Invariants:
+//!
+//! - None of this is in the log. Anything lost is reported again.
+//! - When a gateway goes away, its devices are removed with it.
+//! - Watches expire unless renewed, so a departed watcher leaves nothing behind.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,24 +17,24 @@ use smallvec::SmallVec;
 
 use super::{GatewayId, Watches};
 
-/// Those who have gone are remembered until there are so many: 24 bytes each.
+/// The maximum number of offline users whose last-seen time is remembered, at 24 bytes each.
 const GONE_MAX: usize = 1 << 18;
-/// Who loses his connection and has another one within this time was never gone.
+/// A user who reconnects within this time is never reported as offline.
 const BACK_WITHIN_MS: u64 = 2000;
 
-/// What a device is, in a word: rules for devices are by class.
+/// The type of a device. Device rules apply per class.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum DeviceClass {
-    /// It does not say, or is something else.
+    /// Unspecified, or none of the others.
     #[default]
     Other,
-    /// A telephone.
+    /// A phone.
     Phone,
     /// A tablet.
     Tablet,
-    /// A program on a desktop.
+    /// A desktop application.
     Desktop,
-    /// A page in a browser.
+    /// A web page in a browser.
     Web,
 }
 
@@ -42,48 +45,48 @@ pub struct Device {
     pub gateway: GatewayId,
     /// Its connection.
     pub connection: ConnectionId,
-    /// Stable per installation, as it says itself.
+    /// The self-reported device name, stable per installation.
     pub name: String,
-    /// What it is.
+    /// The device's class.
     pub class: DeviceClass,
-    /// The program and its version, for people.
+    /// The client's name and version, for display.
     pub client: String,
     /// When it connected.
     pub since: TimeMs,
-    /// Whether nobody looks at it.
+    /// Whether the app is in the background.
     pub in_background: bool,
 }
 
-/// How present somebody is.
+/// A presence status.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Standing {
     /// No device is connected.
     #[default]
     Offline,
-    /// Somebody looks at none of them.
+    /// All connected devices are in the background.
     Background,
-    /// At one at least.
+    /// At least one device is in the foreground.
     Online,
 }
 
-/// Somebody's presence.
+/// A user's presence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Presence {
-    /// Whose.
+    /// The user.
     pub user: UserId,
-    /// How present.
+    /// The presence status.
     pub standing: Standing,
-    /// When the last device went; 0: unknown, or one is there.
+    /// When the last device disconnected. 0 if unknown or if a device is connected.
     pub last_seen: TimeMs,
 }
 
 impl Presence {
-    /// Of somebody who is not there, and was until then at the latest.
+    /// The presence of an offline user who was last connected no later than `last_seen`.
     pub fn gone(user: UserId, last_seen: TimeMs) -> Presence {
         Presence { user, standing: Standing::Offline, last_seen }
     }
 
-    /// What two nodes know together.
+    /// Merges the presence known to two nodes.
     pub fn with(self, other: Presence) -> Presence {
         let standing = self.standing.max(other.standing);
         let last_seen = if standing == Standing::Offline { self.last_seen.max(other.last_seen) } else { TimeMs(0) };
@@ -91,7 +94,7 @@ impl Presence {
     }
 }
 
-/// All of it that this node knows.
+/// All presence information known to this node.
 #[derive(Default)]
 pub struct Presences(Mutex<Known>);
 
@@ -101,25 +104,25 @@ struct Known {
     gone: HashMap<UserId, TimeMs>,
     watches: Watches,
     changed: HashSet<UserId>,
-    /// Of who went before then nothing may be known.
+    /// Disconnects before this time may be unknown.
     since: TimeMs,
 }
 
 impl Presences {
-    /// How long somebody is told of whom he watches; then he asks again.
+    /// How long a watch lasts before it must be renewed.
     pub const WATCH: Duration = Duration::from_secs(300);
 
-    /// Of a node that begins now.
+    /// Creates the table for a node that starts at `now`.
     pub fn begin(now: TimeMs) -> Presences {
         Presences(Mutex::new(Known { since: now, ..Known::default() }))
     }
 
-    /// Who is not there and was never seen here may have gone before then, but not later.
+    /// Returns the latest time at which an offline user with no recorded last-seen time may have disconnected.
     pub fn since(&self) -> TimeMs {
         self.0.lock().since
     }
 
-    /// A device has connected, or says something new of itself.
+    /// Adds a newly connected device, or updates its details.
     pub fn come(&self, user: UserId, device: Arc<Device>) {
         let mut known = self.0.lock();
         let devices = known.devices.entry(user).or_default();
@@ -129,7 +132,7 @@ impl Presences {
         known.changed.insert(user);
     }
 
-    /// Whether somebody looks at a device; nothing is known of one that is not here.
+    /// Sets whether a device is in the background. Devices not connected here are ignored.
     pub fn set_background(&self, user: UserId, connection: ConnectionId, in_background: bool) {
         let mut known = self.0.lock();
         let mut devices = known.devices.get_mut(&user).into_iter().flatten();
@@ -139,25 +142,25 @@ impl Presences {
         }
     }
 
-    /// A device has gone from a gateway, and has not come back through another link of it.
+    /// Removes a device that disconnected from a gateway, unless it has come back over another link of that gateway.
     pub fn go(&self, user: UserId, gateway: GatewayId, connection: ConnectionId, now: TimeMs) {
         self.0.lock().take_out(user, now, |device| (device.gateway, device.connection) == (gateway, connection));
     }
 
-    /// Who has a device at a gateway.
+    /// Returns the users with a device at `gateway`.
     pub fn users_at(&self, gateway: GatewayId) -> Vec<UserId> {
         let known = self.0.lock();
         let there = known.devices.iter().filter(|(_, devices)| devices.iter().any(|device| device.gateway == gateway));
         there.map(|(user, _)| *user).collect()
     }
 
-    /// A gateway has gone, and with it the devices that these users had there.
+    /// Removes these users' devices at a gateway that has gone away.
     pub fn forget(&self, gateway: GatewayId, users: &[UserId], now: TimeMs) {
         let mut known = self.0.lock();
         users.iter().for_each(|&user| known.take_out(user, now, |device| device.gateway == gateway));
     }
 
-    /// Somebody's devices here, the oldest first.
+    /// Returns a user's devices on this node, oldest first.
     pub fn devices_of(&self, user: UserId) -> Vec<Device> {
         let known = self.0.lock();
         let mut devices: Vec<Device> = known.devices.get(&user).into_iter().flatten().map(|d| (**d).clone()).collect();
@@ -165,7 +168,7 @@ impl Presences {
         devices
     }
 
-    /// How present somebody is here.
+    /// Returns a user's presence on this node.
     pub fn of(&self, user: UserId) -> Presence {
         let known = self.0.lock();
         let standing = known.devices.get(&user).into_iter().flatten().map(|device| device.standing()).max();
@@ -173,12 +176,13 @@ impl Presences {
         Presence { user, standing: standing.unwrap_or_default(), last_seen }
     }
 
-    /// Who wants to hear of it. Nothing else is asked of this meanwhile.
+    /// Locks and returns the watches. No other method may be called while the guard is held.
     pub fn watches(&self) -> MappedMutexGuard<'_, Watches> {
         MutexGuard::map(self.0.lock(), |known| &mut known.watches)
     }
 
-    /// Whose presence may have changed here since this was asked last. Who has only just gone is kept for a later time.
+    /// Takes the users whose presence on this node may have changed since the last call. Users who have only just
+    /// disconnected are kept for a later call.
     pub fn take_changed(&self, now: TimeMs) -> Vec<UserId> {
         let Known { changed, gone, .. } = &mut *self.0.lock();
         let may_be_back = |user: &UserId| gone.get(user).is_some_and(|at| at.0.abs_diff(now.0) < BACK_WITHIN_MS);

@@ -1,15 +1,21 @@
-//! A gateway that comes from another replica: its connections go on here where they were there, and announce nothing.
+//! Resuming a gateway that moves over from another replica. Its connections continue where they left off, without
+//! resubscribing.
 //!
 //! ```text
 //!   log        ────────┬────────────────────────┬──────────────────────▶
 //!                    after                  dispatched           applied
-//!   gateway     has it │ is given it by itself  │ is given it with all others
+//!   gateway     has it │ catches up separately  │ receives it with all others
 //! ```
 //!
-//! What always holds: its audience begins as it was at `after`, which is that of applied state with every membership record since then
-//! taken back; so who left meanwhile hears of it, and who joined is seated when the tail says so. It is put among the others between two
-//! entries: everybody is given what concerns him once and in order. Where the tail has lost something, or has not come so far, the gateway is
-//! told that it has missed it, and its connections announce themselves. Who is nowhere on the shard has missed nothing there, and only waits.
+//! Invariants:
+//!
+//! - The gateway's audience starts as it was at `after`, computed from the applied state by undoing every membership
+//!   record since then. So a user who left in the meantime gets the leave record, and one who joined gets a seat when
+//!   the tail reaches the join.
+//! - It is merged into the shard's audience between two entries, so every connection gets its records once and in
+//!   order.
+//! - If the tail has lost entries or has not got that far, the gateway gets a reset and its connections resubscribe.
+//! - A user with no conversation on the shard has missed nothing there and just becomes an idle subscriber.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,19 +29,19 @@ use super::attach::{is_group, seat_in};
 use super::dispatcher::{Sinks, hand_out, told_to_all};
 use super::{GatewayId, Hub, Lanes, Listener, ShardTail, Tails};
 
-/// Users looked at together: apply waits meanwhile.
+/// The number of users looked up per state read. Apply is blocked during each read.
 const USERS_AT_ONCE: usize = 64;
-/// Connections that are taken over before others have a turn: a tenth of a millisecond.
+/// The number of connections taken over between yields, about 0.1 ms of work.
 const TAKEN_IN_A_TURN: usize = 256;
-/// When who led is gone, replicas learn only from the next leader how far the log is committed. Connections that announced themselves
-/// would wait for the same.
+/// How long to wait for this replica to catch up. After losing a leader, replicas only learn the commit index from the
+/// next one. Resubscribing connections would have to wait for the same thing.
 const RESUME_WAIT: Duration = Duration::from_secs(3);
 
 /// Connections that were in the audiences of another node.
 #[derive(Clone, Debug)]
 pub struct Resume {
     gateway: GatewayId,
-    /// Each with the shards on which its user is nowhere.
+    /// Each connection, with the shards on which its user has no conversation.
     connections: Arc<[(ConnectionId, UserId, Lanes)]>,
 }
 
@@ -44,21 +50,22 @@ impl Resume {
     pub const TOGETHER: usize = 1 << 16;
 }
 
-/// Connections on their way into a shard's hub.
+/// Connections waiting to be merged into a shard's hub.
 pub(super) struct Joining {
     gateway: GatewayId,
-    /// Their own.
+    /// A separate hub for just these connections.
     hub: Hub,
     /// They have everything up to here.
     upto: LogIndex,
     done: oneshot::Sender<Result<LogIndex, Missed>>,
 }
 
-/// Not everything up to here can be told.
+/// Some entries up to this index cannot be delivered.
 struct Missed(LogIndex);
 
 impl Tails {
-    /// Takes connections of a gateway that were in the audiences of another node; [`Tails::resume`] follows for each shard.
+    /// Takes over a gateway's connections that were subscribed on another node. Call [`Tails::resume`] for each shard
+    /// afterwards.
     pub async fn take_over(&self, gateway: GatewayId, connections: &[(ConnectionId, UserId)]) -> Resume {
         let wait =
             |&(connection, user)| (connection, user, self.whereabouts.wait(Listener { gateway, connection }, user));
@@ -68,14 +75,14 @@ impl Tails {
             tokio::task::yield_now().await;
         }
         if !self.sinks.has(gateway) {
-            // It has gone meanwhile, and they would stay.
+            // The gateway went away in the meantime, and its connections would otherwise never be removed.
             self.unregister(gateway).await;
         }
         Resume { gateway, connections: taken.into() }
     }
 
-    /// Puts them into the audience of a shard of which they have everything up to `after`. Returns the entry up to which they have
-    /// everything then, or have been told by a reset that they missed it; what follows is delivered as to all others.
+    /// Adds the connections to the audience of a shard for which they have everything up to `after`. Returns the index
+    /// up to which they have now either received everything or been sent a reset. Later entries are delivered normally.
     pub async fn resume(&self, resume: &Resume, shard: ShardId, after: LogIndex) -> LogIndex {
         let Some(tail) = self.tail(shard) else { return LogIndex(0) };
         match tail.resume(resume, after, &self.sinks).await {
@@ -95,13 +102,14 @@ impl ShardTail {
         let hub = self.audience_at(resume, after).await.ok_or_else(missed)?;
         let (done, joined) = oneshot::channel();
         let mut joining = Joining { gateway: resume.gateway, hub, upto: after, done };
-        // Nearly all of it here, for the others wait while the dispatcher does the rest.
+        // Do most of the catching up here, because all other subscribers wait while the dispatcher does the rest.
         joining.catch_up(self, self.dispatched(), sinks).await?;
         self.joining.send(joining).await.map_err(|_| missed())?;
         joined.await.unwrap_or_else(|_| Err(missed()))
     }
 
-    /// Who was to hear what after an entry that is applied; `None` if that cannot be told any more.
+    /// Reconstructs the audience as it was after the applied entry `after`. Returns `None` if that is no longer
+    /// possible.
     async fn audience_at(&self, resume: &Resume, after: LogIndex) -> Option<Hub> {
         let here: Vec<_> = resume.connections.iter().filter(|(.., nowhere)| !nowhere.has(self.id)).collect();
         let (mut hub, mut seen) = (Hub::new(self.id), after);
@@ -131,14 +139,14 @@ impl ShardTail {
     }
 }
 
-/// The groups in which a user is a member, and since which record.
+/// Returns a user's groups, each with the record that began the membership.
 pub(super) fn seats_of(state: &Look<'_>, user: UserId) -> Vec<(ConversationId, SeqId)> {
     let groups = state.places_of(user).into_iter().filter(|id| is_group(*id));
     groups.filter_map(|id| seat_in(id, state.member(id, user)?)).collect()
 }
 
 impl Joining {
-    /// Gives them what they lack up to an entry that was dispatched.
+    /// Delivers what the connections are missing, up to the already dispatched entry `upto`.
     async fn catch_up(&mut self, tail: &ShardTail, upto: LogIndex, sinks: &Sinks) -> Result<(), Missed> {
         let mut reader = tail.shard.tail(self.upto);
         while self.upto < upto {
@@ -159,14 +167,15 @@ impl Joining {
         Ok(())
     }
 
-    /// Puts them among the others. Called by the dispatcher between two entries.
+    /// Merges the connections into the shard's hub. The dispatcher calls this between two entries.
     pub(super) async fn join(mut self, tail: &ShardTail, sinks: &Sinks) {
         let dispatched = tail.dispatched();
         let caught_up = self.catch_up(tail, dispatched, sinks).await;
         let Joining { gateway, hub: joining, done, .. } = self;
         let joined = caught_up.map(|()| {
             let mut hub = tail.hub.lock();
-            // One that is gone is taken out of the sinks first, and of the hub then.
+            // A departing gateway is removed from the sinks before the hub, so checking under the hub's lock leaves
+            // nothing behind.
             if sinks.has(gateway) {
                 hub.take_in(joining);
             }

@@ -1,7 +1,11 @@
-//! The announced users of one group.
+//! The subscribers of one group. Each subscribed member has one `Seat`.
 //!
-//! What always holds: a user has one seat at most; in a large group he is found without a look at the others, so that thousands of its
-//! members can go at once with their gateway; its lists name the connections of all seats.
+//! Invariants:
+//!
+//! - A user has at most one seat.
+//! - In a large group, a user's seat is found without a scan, so thousands of members can be removed at once when their
+//!   gateway goes away.
+//! - A large group's per-gateway lists contain the connections of all its seats.
 
 use hashbrown::HashMap;
 use logstore::id::{SeqId, UserId};
@@ -9,10 +13,12 @@ use logstore::id::{SeqId, UserId};
 use super::audience::{Listener, Listeners, add_to};
 use super::crowd::{Crowds, Lists};
 
-/// A group in which so many are announced is large, until half of them have gone. Few in tests: the model's groups are large at times.
+/// A group becomes large at this many subscribers, and stays large until it is down to half that. The value is small in
+/// tests so that the model's groups are sometimes large.
 const LARGE: usize = if cfg!(test) { 2 } else { 128 };
 
-/// An announced user in a group. Holds the listeners too, so that a record is one probe and one walk.
+/// A subscribed user in a group. It holds a copy of the listeners, so dispatching a record takes one lookup and one
+/// scan.
 pub(super) struct Seat {
     pub user: UserId,
     /// The record that began the membership.
@@ -20,35 +26,35 @@ pub(super) struct Seat {
     pub listeners: Listeners,
 }
 
-/// Those of one group, in no order.
+/// The seats of one group, in no particular order.
 #[derive(Default)]
 pub(super) struct Seats {
     seats: Vec<Seat>,
     large: Option<Box<Large>>,
 }
 
-/// What is kept of a large group besides.
+/// Additional state for a large group.
 #[derive(Default)]
 struct Large {
-    /// Where each user sits.
+    /// The index of each user's seat.
     places: HashMap<UserId, u32>,
-    /// No membership began later.
+    /// An upper bound on the `join` of all seats.
     last_join: SeqId,
     crowds: Crowds,
 }
 
 impl Seats {
-    /// Whether nobody sits here.
+    /// Whether there are no seats.
     pub fn is_empty(&self) -> bool {
         self.seats.is_empty()
     }
 
-    /// Who sits here.
+    /// Returns the seats.
     pub fn as_slice(&self) -> &[Seat] {
         &self.seats
     }
 
-    /// The seats alone.
+    /// Converts this into just the seats.
     pub fn into_vec(self) -> Vec<Seat> {
         self.seats
     }
@@ -58,7 +64,7 @@ impl Seats {
         self.place(user).is_some()
     }
 
-    /// Seats somebody who has no seat here.
+    /// Adds a seat. The user must not have one yet.
     pub fn add(&mut self, seat: Seat) {
         if let Some(large) = &mut self.large {
             large.add(&seat, self.seats.len() as u32);
@@ -69,7 +75,7 @@ impl Seats {
         }
     }
 
-    /// Takes a user's seat away, if he has one.
+    /// Removes a user's seat, if they have one.
     pub fn remove(&mut self, user: UserId) {
         let Some(at) = self.place(user) else { return };
         let gone = self.seats.swap_remove(at);
@@ -85,7 +91,7 @@ impl Seats {
         }
     }
 
-    /// A user has one more connection.
+    /// Adds a connection to a user's seat.
     pub fn listen(&mut self, user: UserId, listener: Listener) {
         let Some(at) = self.place(user) else { return };
         if add_to(&mut self.seats[at].listeners, listener)
@@ -95,7 +101,7 @@ impl Seats {
         }
     }
 
-    /// Some of a user's connections are gone, and others are left.
+    /// Removes some of a user's connections, when others remain.
     pub fn take_out(&mut self, user: UserId, is_gone: impl Fn(&Listener) -> bool) {
         let Some(at) = self.place(user) else { return };
         let listeners = &mut self.seats[at].listeners;
@@ -105,7 +111,7 @@ impl Seats {
         listeners.retain(|listener| !is_gone(listener));
     }
 
-    /// A user's membership began at `seq`, if not before.
+    /// Moves the start of a user's membership back to `seq`, unless it is already earlier.
     pub fn begin(&mut self, user: UserId, seq: SeqId) {
         if let Some(at) = self.place(user) {
             let seat = &mut self.seats[at];
@@ -113,8 +119,8 @@ impl Seats {
         }
     }
 
-    /// Calls `hear` for every connection of who was a member at `upto`. Those of a large group are in the lists that are returned instead,
-    /// unless most of it came later.
+    /// Calls `hear` for every connection of the users who were members at `upto`. For a large group, the connections
+    /// are returned as lists instead, unless most of them joined later.
     #[must_use]
     pub fn each(&mut self, upto: SeqId, hear: impl FnMut(Listener)) -> Lists {
         if self.large.is_some()
@@ -132,7 +138,7 @@ impl Seats {
         if large.last_join <= upto {
             return Some(large.crowds.all());
         }
-        // A change of an older message, or somebody is announced whose joining is still to be told.
+        // Either an older message is being changed, or a subscriber's join record has not been dispatched yet.
         let later = self.seats.iter().filter(|seat| seat.join > upto);
         let later: Vec<Listener> = later.flat_map(|seat| &seat.listeners).copied().collect();
         (later.len() <= self.seats.len() / 2).then(|| large.crowds.all_but(&later))

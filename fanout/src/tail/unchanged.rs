@@ -1,7 +1,12 @@
-//! One announcement for all shards of a node, answered at once for those on which the device has missed nothing: as a rule nearly all.
+//! The fast path for subscribing to all shards of a node at once. It responds immediately for the shards on which the
+//! device has missed nothing, which is usually nearly all of them.
 //!
-//! What always holds: nothing here waits or reads a file, and its work is bounded; a shard on which the user is nowhere is not even locked.
-//! Where there is no answer the connection is announced to that shard by itself ([`super::attach`]).
+//! Invariants:
+//!
+//! - Nothing here waits or reads a file, and the work is bounded.
+//! - A shard on which the user has no conversation is not even locked.
+//!
+//! For each shard that gets no response here, the connection subscribes separately (see [`super::attach`]).
 
 use logstore::id::{LogIndex, ShardId, UserId};
 use parking_lot::Mutex;
@@ -11,25 +16,26 @@ use smallvec::SmallVec;
 use super::attach::{changed, is_group, seat_in};
 use super::{Hub, Listener, ShardTail, Tails};
 
-/// Conversations that are looked at for one announcement: a fifth of a millisecond.
+/// The maximum number of conversations examined per subscription, about 0.2 ms of work.
 pub(super) const LOOKED_AT_MAX: usize = 256;
-/// Shards whose waits for memory pass together.
+/// The number of shards prefetched together, so that their cache misses overlap.
 const IN_STEP: usize = 4;
 
 impl Tails {
-    /// Announces a connection on the shards of `cursors`, which ascend. Returns those on which the device has missed nothing, as far as that
-    /// can be said without waiting, each with the entry above which live deliveries are complete. From here on the gateway may get
-    /// deliveries of any shard for this connection.
+    /// Subscribes a connection to the shards in `cursors`, which must be in ascending order. Returns the shards on
+    /// which the device has missed nothing, as far as that can be determined without waiting. Each comes with the index
+    /// above which everything is delivered live. From now on the gateway may get deliveries for this connection from
+    /// any shard.
     pub fn announce_to_all(
         &self,
         listener: Listener,
         user: UserId,
         cursors: &[(ShardId, LogIndex)],
     ) -> Vec<(ShardId, LogIndex)> {
-        // Before the marks are looked at: they are of these entries at least.
+        // Read these before the Bloom filters, so that the filters cover at least these entries.
         let mut answers = self.dispatched_of(cursors);
         let nowhere = self.whereabouts.wait(listener, user);
-        // Those that have to be looked at, each with its place among the answers.
+        // The shards that need a closer look, each with its index in `answers`.
         let (mut tails, mut open) = (self.tails.iter(), SmallVec::<[(usize, &ShardTail); 2 * IN_STEP]>::new());
         for (at, (&(shard, as_of), &(_, cursor))) in answers.iter().zip(cursors).enumerate() {
             if !nowhere.has(shard) || cursor > as_of {
@@ -37,7 +43,7 @@ impl Tails {
             }
         }
         let mut looks = LOOKED_AT_MAX;
-        // From the last: who is taken out moves none that is still to come.
+        // Go backwards, so that removing an answer does not shift those still to be processed.
         for some in open.rchunks(IN_STEP) {
             if looks > 0 {
                 ask_ahead(some.iter().map(|(_, tail)| *tail), user);
@@ -54,7 +60,7 @@ impl Tails {
         answers
     }
 
-    /// The last entry that was handed out of each cursor's shard, up to the first that is not here.
+    /// Returns the last dispatched entry of each cursor's shard, stopping at the first shard that is not on this node.
     fn dispatched_of(&self, cursors: &[(ShardId, LogIndex)]) -> Vec<(ShardId, LogIndex)> {
         let (mut tails, mut dispatched) = (self.tails.iter(), Vec::with_capacity(cursors.len()));
         let of = |&(shard, _): &_| Some((shard, tails.find(|tail| tail.id == shard)?.dispatched()));
@@ -63,8 +69,8 @@ impl Tails {
     }
 }
 
-/// Has memory bring at once what announcing a user to these shards looks at. It holds them all for a microsecond and waits for no lock: a
-/// shard that is busy is left out.
+/// Prefetches everything that subscribing a user to these shards will read. It holds all their locks for about a
+/// microsecond and never waits for one. Busy shards are skipped.
 fn ask_ahead<'a>(tails: impl Iterator<Item = &'a ShardTail>, user: UserId) {
     let (mut states, mut hubs) = (SmallVec::<[_; IN_STEP]>::new(), SmallVec::<[_; IN_STEP]>::new());
     for (state, hub) in tails.filter_map(|tail| Some((tail.shard.try_state()?, tail.hub.try_lock()?))) {
@@ -79,8 +85,9 @@ fn ask_ahead<'a>(tails: impl Iterator<Item = &'a ShardTail>, user: UserId) {
     });
 }
 
-/// Puts the connection of a device that has missed nothing into the audience, and says as of which entry. `None`, and nothing is done, if
-/// there may be something to tell, or more conversations than `looks` are left.
+/// Adds the connection of a device that has missed nothing to the audience, and returns the index at which it took
+/// effect. Returns `None` without subscribing if there may be changes to report, or if the user has more conversations
+/// than the remaining budget `looks`.
 pub(super) fn announce_unchanged(
     state: &Look<'_>,
     hub: &Mutex<Hub>,
@@ -88,7 +95,7 @@ pub(super) fn announce_unchanged(
     cursor: LogIndex,
     looks: &mut usize,
 ) -> Option<LogIndex> {
-    // Who has been told nothing yet has news wherever he has a conversation.
+    // For a device that has received nothing yet, every conversation is a change.
     if state.applied() < cursor || (cursor == LogIndex(0) && state.is_somewhere(user)) {
         return None;
     }

@@ -1,7 +1,11 @@
-//! Who wants to hear whether somebody is there.
+//! Presence watches: which users want to be notified of whose presence.
 //!
-//! What always holds: it is for a while, and then asked for again; nobody watches more than he may, in however many requests; what is over
-//! is forgotten, whether or not anybody asks again; of everybody who is watched it is known what was told of him last.
+//! Invariants:
+//!
+//! - A watch lasts for a limited time and must then be renewed.
+//! - A user cannot exceed the watch limit, however many requests they spread it over.
+//! - Expired watches are removed whether or not any further request arrives.
+//! - The last reported status of every watched user is remembered.
 
 use std::collections::VecDeque;
 
@@ -11,31 +15,33 @@ use logstore::id::{TimeMs, UserId};
 
 use super::{Presence, Presences, Standing};
 
-/// Who is watched by more is somebody whose presence is nobody's business: who has asked for longest ago is told no more.
+/// The maximum number of watchers per user. Presence is of little use for someone with more, so the watcher with the
+/// oldest request is dropped.
 const WATCHERS_MAX: usize = 1000;
-/// Users whose watches are looked through at once: everybody else waits for so long.
+/// The number of watchers swept in one go. All other presence operations are blocked meanwhile.
 const SWEPT_TOGETHER: usize = 256;
 
-/// All that is watched through one node.
+/// All watches on one node.
 #[derive(Debug, Default)]
 pub struct Watches {
-    /// Whom everybody watches, and until when.
+    /// For each watcher, the users they watch and when each watch expires.
     by: HashMap<UserId, HashMap<UserId, TimeMs>>,
     of: HashMap<UserId, Watched>,
-    /// Whose watches are looked through next, and when. Everybody who watches is here once.
+    /// The queue of watchers to sweep, with their due times. Every watcher appears exactly once.
     due: VecDeque<(TimeMs, UserId)>,
 }
 
-/// Somebody who is watched.
+/// A watched user.
 #[derive(Debug, Default)]
 struct Watched {
-    /// Who has asked last is at the end.
+    /// The watchers, with the most recent request last.
     by: Vec<UserId>,
     told: Option<Standing>,
 }
 
 impl Watches {
-    /// Has `by` told of these for a while. `false`: with those whom he watches already they are more than `most`, and nothing has changed.
+    /// Starts or renews watches of `users` for `by`. Returns `false` and changes nothing if `by` would then watch more
+    /// than `most` users.
     pub fn begin(&mut self, by: UserId, users: &[UserId], most: u64, now: TimeMs) -> bool {
         let users: HashSet<UserId> = users.iter().copied().collect();
         let has_room = (self.others(by, &users, now) + users.len()) as u64 <= most;
@@ -45,17 +51,17 @@ impl Watches {
         has_room
     }
 
-    /// Those of `users` whom somebody watches.
+    /// Returns those of `users` who are being watched.
     pub fn among(&self, users: &[UserId]) -> Vec<UserId> {
         users.iter().copied().filter(|user| self.of.contains_key(user)).collect()
     }
 
-    /// Everybody whom somebody watches.
+    /// Returns all watched users.
     pub fn all(&self) -> Vec<UserId> {
         self.of.keys().copied().collect()
     }
 
-    /// Who is to be told what somebody is now.
+    /// Records `presence` as reported and returns the watchers to notify.
     pub fn tell(&mut self, presence: &Presence, now: TimeMs) -> Vec<UserId> {
         let Some(watched) = self.of.get_mut(&presence.user) else { return Vec::new() };
         watched.told = Some(presence.standing);
@@ -63,7 +69,8 @@ impl Watches {
         watched.by.iter().copied().filter(|by| until(by) > Some(now)).collect()
     }
 
-    /// Who has just begun to watch these was answered this. What others were told before is left as it is.
+    /// Records the statuses sent in response to a new watch. A status already reported to other watchers is not
+    /// overwritten.
     pub fn answered(&mut self, presences: &[Presence]) {
         for presence in presences {
             if let Some(watched) = self.of.get_mut(&presence.user) {
@@ -72,19 +79,19 @@ impl Watches {
         }
     }
 
-    /// Those who are watched and are something else now than was told last.
+    /// Returns the watched users whose status differs from the one last reported.
     pub fn untold(&self, presences: &[Presence]) -> Vec<UserId> {
         let is_untold =
             |now: &&Presence| self.of.get(&now.user).is_some_and(|watched| watched.told != Some(now.standing));
         presences.iter().filter(is_untold).map(|now| now.user).collect()
     }
 
-    /// Forgets what is over, as much of it as is looked through at once; whether there may be more.
+    /// Removes one batch of expired watches. Returns whether there may be more.
     pub fn sweep(&mut self, now: TimeMs) -> bool {
         (0..SWEPT_TOGETHER).all(|_| self.sweep_next(now))
     }
 
-    /// How many somebody watches beside these.
+    /// Returns how many users `by` watches apart from `users`.
     fn others(&self, by: UserId, users: &HashSet<UserId>, now: TimeMs) -> usize {
         let watched = self.by.get(&by).into_iter().flatten();
         watched.filter(|(user, until)| **until > now && !users.contains(*user)).count()
@@ -109,7 +116,7 @@ impl Watches {
         }
     }
 
-    /// Looks through the watches of whoever is due first; whether somebody was.
+    /// Sweeps the watches of the next watcher who is due. Returns whether there was one.
     fn sweep_next(&mut self, now: TimeMs) -> bool {
         let Some((_, by)) = self.due.pop_front_if(|(due, _)| *due <= now) else { return false };
         let Some(watched) = self.by.get_mut(&by) else { return true };
@@ -117,7 +124,7 @@ impl Watches {
         if watched.is_empty() {
             self.by.remove(&by);
         } else {
-            // All that he watches now is over by then.
+            // All of this watcher's current watches will have expired by then.
             self.due.push_back((end_of(now), by));
         }
         over.into_iter().for_each(|user| self.forget(by, user));
@@ -133,7 +140,7 @@ impl Watches {
     }
 }
 
-/// Of a watch that begins now.
+/// Returns the expiry time of a watch that starts at `now`.
 fn end_of(now: TimeMs) -> TimeMs {
     TimeMs(now.0 + Presences::WATCH.as_millis() as u64)
 }

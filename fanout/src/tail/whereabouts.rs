@@ -1,11 +1,16 @@
-//! Who needs no place in the audience of a shard, for he has no conversation there: most users, on most shards.
+//! Idle subscribers: users who need no entry in a shard's audience because they have no conversation there. This
+//! applies to most users on most shards.
 //!
-//! Their connections wait here, once for the whole node. The entry that gives a user his first row on a shard brings them into its audience,
-//! before anything of it is handed out.
+//! Their connections are parked here, once for the whole node. The entry that gives a user their first row on a shard
+//! moves their connections into its audience before any of that entry is dispatched.
 //!
-//! What always holds: who is said to be nowhere on a shard had no row there in any entry that was handed out before he was asked about, and
-//! misses nothing of those that follow. A dispatcher marks him and then looks who waits; whoever lets him wait looks at the marks under the
-//! same lock: one of the two sees the other. Of a shard with a gap, entries that no dispatcher has seen, nobody is said to be nowhere.
+//! Invariants:
+//!
+//! - A user reported as absent from a shard had no row there in any entry dispatched before the query, and misses
+//!   nothing in later entries.
+//! - The dispatcher adds the user to the Bloom filter and then checks for parked connections. Parking a connection
+//!   reads the filter under the same lock. So at least one of the two sees the other.
+//! - No user is reported as absent from a shard that has a gap, meaning entries that no dispatcher has seen.
 
 use std::hash::BuildHasher;
 
@@ -20,13 +25,14 @@ use super::marks::{Lanes, Marks};
 use super::{GatewayId, Hub, Listener};
 use crate::give_way;
 
-/// Tables of those who wait: of a million users one has 4,000, and doubles in a tenth of a millisecond.
+/// The number of tables of parked connections. With a million users, each holds 4,000 and can double in size in 0.1 ms.
 const STRIPES: usize = 256;
 
-/// The connections of users, each with the shards at which it waits.
+/// Each user's connections, with the shards on which each is parked.
 type Waiting = Map<UserId, SmallVec<[(Listener, Lanes); 1]>>;
 
-/// Of all shards of a node. A stripe is locked inside a hub's lock, never the other way round.
+/// The idle subscribers of all shards of a node. A stripe may be locked while holding a hub's lock, never the other way
+/// round.
 pub(super) struct Whereabouts {
     pub marks: Marks,
     pub gaps: Gaps,
@@ -35,17 +41,17 @@ pub(super) struct Whereabouts {
 }
 
 impl Whereabouts {
-    /// Of shards that are empty.
+    /// Creates the state for empty shards.
     pub fn new() -> Whereabouts {
         let waiting = std::iter::repeat_with(Mutex::default).take(STRIPES).collect();
         Whereabouts { marks: Marks::new(), gaps: Gaps::default(), hasher: DefaultHashBuilder::default(), waiting }
     }
 
-    /// The shards on which a user is nowhere. His connection waits at them from now on.
+    /// Returns the shards on which a user has no conversation, and parks the connection on them.
     pub fn wait(&self, listener: Listener, user: UserId) -> Lanes {
         let mut waiting = self.stripe(user).lock();
         waiting.ask_for(user);
-        // Gaps first: one is closed after its marks are set.
+        // Read the gaps first, because a gap is closed only after its filter bits are set.
         let nowhere = !(self.gaps.lanes() | self.marks.of(user));
         let connections = waiting.or_default(user);
         match connections.iter_mut().find(|(known, _)| *known == listener) {
@@ -55,11 +61,12 @@ impl Whereabouts {
         nowhere
     }
 
-    /// An entry that is about to be handed out has given these users rows.
+    /// Moves the parked connections of `users` into the hub. Call this before dispatching the entry that gave them
+    /// rows.
     pub fn place(&self, shard: ShardId, users: &[UserId], hub: &Mutex<Hub>) {
         for &user in users {
             self.marks.set(user, shard);
-            // For each anew: thousands come with one entry, and an announcement waits for this lock while apply waits for it.
+            // Lock once per user. One entry can bring thousands, and a subscription waiting for this lock blocks apply.
             let mut hub = hub.lock();
             let waiting = self.stripe(user).lock();
             for (listener, _) in waiting.get(user).into_iter().flatten().filter(|(_, lanes)| lanes.has(shard)) {
@@ -68,7 +75,8 @@ impl Whereabouts {
         }
     }
 
-    /// A connection waits no more. Called before it is taken out of the hubs: until then it may be put into one.
+    /// Unparks a connection. Call this before removing it from the hubs, because until then it can still be moved into
+    /// one.
     pub fn detach(&self, listener: Listener, user: UserId) {
         let mut waiting = self.stripe(user).lock();
         let Some(connections) = waiting.get_mut(user) else { return };
@@ -78,7 +86,7 @@ impl Whereabouts {
         }
     }
 
-    /// The same of every connection of a gateway.
+    /// Unparks every connection of a gateway.
     pub async fn forget(&self, gateway: GatewayId) {
         for stripe in &self.waiting {
             stripe.lock().retain(|connections| {

@@ -1,10 +1,10 @@
-//! Accounts of those whom an issuer knows.
+//! Accounts of users who sign in through an external issuer.
 //!
-//! Who somebody is for an issuer is claimed as names are, and lies beside them, in a form that no name has: `/0/` and a digest. No name has a
-//! slash, and nothing looks as a `0` does, for that looks as an `O`.
+//! An external identity is claimed in the name table, like a name, but in a form that no name can have: `/0/` followed
+//! by a digest. Names cannot contain a slash, and no confusable skeleton contains `0`, because it maps to `O`.
 //!
-//! What always holds: who somebody is leads to one account, for ever. That is one that was made for him, or that an administrator has bound to him:
-//! never one that only has the name that an issuer gives him.
+//! Invariant: an identity maps to one account permanently. That account was created for it or bound to it by an
+//! administrator. It is never one that merely has the name the issuer gives the user.
 
 use logstore::id::{ClientMsgId, UserId};
 use sequencer::state::{Look, NameRow};
@@ -16,11 +16,11 @@ use crate::service::holder::holder;
 use crate::service::{EFFECTS_WAIT, name, timeout};
 use crate::{Code, Fault, Limits};
 
-/// What is behind the name of who is not the first to be called so: a minus and six digits.
+/// Length of the suffix added to a name that is already taken: a hyphen and six digits.
 const NUMBER_BYTES: usize = 7;
 
 impl Accounts {
-    /// Opens a session in the account of who is known to an issuer. If he has none it is made, where that may be.
+    /// Opens a session in an external identity's account, creating the account if there is none and that is allowed.
     pub async fn sign_in_as(&self, identity: &Identity) -> Result<SessionGrant, Fault> {
         let claim = claim_of(&identity.issuer, &identity.subject);
         let user = match self.bound_to(&claim).await? {
@@ -34,13 +34,14 @@ impl Accounts {
         opened.map_err(|fault| if fault.code == Code::BadCredentials { gone() } else { fault })
     }
 
-    /// Whether somebody is this user for his issuer; [`Code::BadCredentials`] if not.
+    /// Checks that an identity is bound to this user. Fails with [`Code::BadCredentials`] otherwise.
     pub async fn check_identity(&self, user: UserId, identity: &Identity) -> Result<(), Fault> {
         let bound = self.bound_to(&claim_of(&identity.issuer, &identity.subject)).await?;
         if bound == Some(user) { Ok(()) } else { Err(bad_credentials()) }
     }
 
-    /// Binds an account to who its user is for an issuer (administration). [`Code::NameTaken`] if he has another one.
+    /// Binds an account to an external identity (admin operation). Fails with [`Code::NameTaken`] if the identity has
+    /// another account.
     pub async fn bind(&self, user: UserId, issuer: &str, subject: &str) -> Result<(), Fault> {
         if issuer.is_empty() || subject.is_empty() {
             return Err(Fault::new(Code::BadField, "issuer and subject are given together"));
@@ -60,7 +61,7 @@ impl Accounts {
         self.core.found(shard, |state| holder(state, claim)).await
     }
 
-    /// Under the name that the issuer gives him, or one that is like it.
+    /// Creates an account under the name from the issuer, or a variant of it if that is taken.
     async fn make_for(&self, identity: &Identity, claim: &str) -> Result<UserId, Fault> {
         if !identity.may_be_new {
             return Err(Fault::new(Code::Forbidden, "this user has no account here: an administrator makes them"));
@@ -70,14 +71,14 @@ impl Accounts {
             Err(fault) if fault.code == Code::NameTaken => {}
             made => return made,
         }
-        // Maybe he has taken it himself a moment ago, with another device.
+        // The same user may have just taken the name from another device.
         match self.name_shard(claim).wait_for(EFFECTS_WAIT / 5, |state| holder(state, claim)).await {
             Some(user) => Ok(user),
             None => self.claim_for(&another, claim).await,
         }
     }
 
-    /// Claims the name, and in the same command who it is for.
+    /// Claims the name and the identity in one command.
     async fn claim_for(&self, name: &str, claim: &str) -> Result<UserId, Fault> {
         let request = ClientMsgId(rand::random());
         let mut looks = self.looks_if_free(name, request).await?;
@@ -86,13 +87,13 @@ impl Accounts {
         }
         looks.push(claim.to_owned());
         self.claim(name, looks, String::new(), request).await?;
-        // Of two devices that came at once one was faster: its account is his.
+        // If two devices raced, the winner's account is the user's.
         let bound = self.name_shard(claim).wait_for(EFFECTS_WAIT, |state| holder(state, claim)).await;
         bound.ok_or_else(|| timeout("creating the account"))
     }
 }
 
-/// What is claimed of who somebody is for an issuer.
+/// The name table key for an external identity.
 fn claim_of(issuer: &str, subject: &str) -> String {
     let mut hasher = blake3::Hasher::new_derive_key("skein identity 1");
     hasher.update(&(issuer.len() as u64).to_be_bytes());
@@ -101,7 +102,8 @@ fn claim_of(issuer: &str, subject: &str) -> String {
     format!("/0/{}", hasher.finalize().to_hex())
 }
 
-/// What his account may be called: as his issuer says, or the same with a number of his own. Digits go with the letters of any script.
+/// Candidate account names: the issuer's name for the user, and the same with a number derived from the identity.
+/// Digits can be combined with any script.
 fn names_of(identity: &Identity, claim: &str, limits: &Limits) -> Result<[String; 2], Fault> {
     if identity.name.is_empty() {
         return Err(Fault::new(Code::BadName, "the token does not say what its user is called"));
@@ -114,7 +116,7 @@ fn names_of(identity: &Identity, claim: &str, limits: &Limits) -> Result<[String
     Ok([name, another])
 }
 
-/// An account that is deleted is so for ever, and so is who it was for.
+/// The error for a deleted account. Deletion is permanent, and the identity stays bound to it.
 fn gone() -> Fault {
     Fault::new(Code::NoSuchUser, "the account of this user has been deleted")
 }

@@ -1,4 +1,4 @@
-//! Who has read what a group announces, and said so.
+//! Read confirmations for a group's announcement.
 
 use logstore::id::{ConversationId, SeqId, UserId};
 use sequencer::Command;
@@ -7,23 +7,23 @@ use sequencer::state::{Look, MemberRow, MembersAfter, Role};
 use super::{Groups, PAGE_MEMBERS_DEFAULT, PAGE_MEMBERS_MAX, ROWS_PER_LOOK, check_group, entitled};
 use crate::{Code, Fault};
 
-/// Members who have confirmed what is announced, or who have not.
+/// A page of the members who have, or have not, confirmed the announcement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConfirmedPage {
-    /// The record that announced it; 0: nothing is announced.
+    /// The announcement's record. 0 if there is no announcement.
     pub seq: SeqId,
-    /// Members now.
+    /// Current number of members.
     pub member_count: u32,
-    /// So many have confirmed it.
+    /// Number of members who have confirmed it.
     pub confirmed: u32,
-    /// Some of those who are asked for, in order of user id.
+    /// The matching members, in user id order.
     pub users: Vec<UserId>,
-    /// `None`: complete.
+    /// The next page's cursor, or `None` if this is the last page.
     pub next_after: Option<UserId>,
 }
 
 impl Groups {
-    /// Confirms that the user has read what the group announces by a record. Said again it is so already.
+    /// Confirms that the user has read the announcement in record `seq`. It is idempotent.
     pub async fn confirm(&self, user: UserId, group: ConversationId, seq: SeqId) -> Result<(), Fault> {
         check_group(group)?;
         let confirmed = self.core.execute(self.core.shard_of(group), Command::Confirm { group, user, seq }).await;
@@ -36,7 +36,8 @@ impl Groups {
         })
     }
 
-    /// Who has confirmed what is announced, or (`without`) who has not. For owner and admins.
+    /// Lists the members who have confirmed the announcement or, with `without`, who have not. Only for the owner and
+    /// admins.
     pub async fn confirmed(
         &self,
         reader: UserId,
@@ -68,7 +69,7 @@ impl Groups {
     }
 }
 
-/// How many there are, if the reader may know who.
+/// Returns the counts, if the reader may see the list.
 fn counted(state: &Look<'_>, reader: UserId, group: ConversationId) -> Result<ConfirmedPage, Fault> {
     let member_count = entitled(state, reader, group)?;
     if state.member(group, reader).is_none_or(|row| row.role == Role::Member) {

@@ -1,7 +1,8 @@
-//! The end of a group: nobody writes or joins from the record on that says so, then its members are taken out, some at a time.
+//! Dissolving a group. From the dissolution record on, nobody can write or join. The members are then removed in
+//! batches.
 //!
-//! What always holds: that goes on whether or not anybody waits for it; what a node that failed has left undone is done by the next one
-//! that leads the shard, which lists the group as unfinished as long as it has members.
+//! Invariant: the removal continues whether or not the caller waits. If the node fails, the shard's next leader
+//! finishes it, because the shard lists the group as unfinished while it has members.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::service::account::unexpected;
 use crate::{Code, Fault};
 
 impl Groups {
-    /// Dissolves a group; returns when nobody is a member any more. What was said in it stays readable to who was.
+    /// Dissolves a group and returns once it has no members. Former members can still read its history.
     pub async fn dissolve(&self, actor: UserId, group: ConversationId, request: ClientMsgId) -> Result<SeqId, Fault> {
         let seq = self.edit(actor, group, GroupEdited::Dissolved, request).await?;
         let shard = Arc::clone(self.core.shard_of(group));
@@ -24,17 +25,17 @@ impl Groups {
     }
 }
 
-/// Some of those who are to be taken out.
+/// A batch of members to remove.
 struct Rest {
     owner: UserId,
-    /// The owner is among the last ones: as long as others are there somebody owns the group.
+    /// The owner is in the last batch, so the group has an owner while it has other members.
     leaving: Vec<UserId>,
     next_after: Option<UserId>,
-    /// Names the change that takes them out; no other change has them for its first one at that time.
+    /// The change's request id, made from the log time and the batch's first member. No other change has both.
     request: ClientMsgId,
 }
 
-/// Takes the members out of a group that is dissolved; does nothing to any other.
+/// Removes the members of a dissolved group. Does nothing to any other group.
 pub(in crate::service) async fn finish(shard: &Shard, group: ConversationId) -> Result<(), Fault> {
     let mut after = Some(UserId(0));
     while let Some(from) = after {
@@ -44,7 +45,7 @@ pub(in crate::service) async fn finish(shard: &Shard, group: ConversationId) -> 
             let change = GroupChange::new(group, rest.owner, rest.request, Vec::new(), rest.leaving);
             match shard.execute(Command::GroupChange(change)).await? {
                 Outcome::Group { .. } => {}
-                // Somebody else is at it, too, and has come to the end; or the owner has left, and the rest is gone on with later.
+                // Either another task has finished the removal, or the owner has left and the rest is done later.
                 Outcome::Refused(Refusal::NotMember) => return Ok(()),
                 Outcome::Refused(refusal) => return Err(refusal.into()),
                 other => return Err(unexpected(&other)),
@@ -54,7 +55,7 @@ pub(in crate::service) async fn finish(shard: &Shard, group: ConversationId) -> 
     Ok(())
 }
 
-/// The owner of a group that is dissolved and has members all the same.
+/// The owner of a dissolved group that still has members.
 fn unfinished(state: &Look<'_>, group: ConversationId) -> Option<UserId> {
     let row = state.conversation(group)?;
     let is_dissolved = row.settings.as_ref().is_some_and(|settings| settings.is_dissolved);

@@ -1,4 +1,4 @@
-//! What a group says of itself, and who changes it.
+//! Reading and changing a group's settings.
 
 use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
 use sequencer::state::{GroupSettings, Look, MEMBERS_MAX, Role};
@@ -9,26 +9,28 @@ use crate::service::account::unexpected;
 use crate::service::{name, no_such_conversation};
 use crate::{Code, Fault};
 
-/// A group as one user may know it.
+/// A group's details, as visible to one user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupInfo {
     /// Its name.
     pub name: String,
     /// Its owner.
     pub owner: UserId,
-    /// Members now.
+    /// Current number of members.
     pub member_count: u32,
-    /// What the reader is in it; `None`: no member.
+    /// The reader's role, or `None` for a non-member.
     pub role: Option<Role>,
-    /// Whether he has confirmed what is announced.
+    /// Whether the reader has confirmed the announcement.
     pub has_confirmed: bool,
-    /// What else it says. Who is silenced or pending is told to owner and admins, to others only of themselves; links to owner and admins; an
-    /// announcement to members, and pins to who sees the message.
+    /// The settings, filtered for the reader. The owner and admins see all muted and pending users and the join links.
+    /// Others see only their own muted or pending state. Members see the announcement, and the pins of messages that
+    /// are visible to them.
     pub settings: GroupSettings,
 }
 
 impl Groups {
-    /// Changes something of a group that is none of its members. Gives the record that says so; 0 if nothing changed.
+    /// Changes a group in a way other than adding or removing members. Returns the record's seq_id, or 0 if nothing
+    /// changed.
     pub async fn edit(
         &self,
         actor: UserId,
@@ -50,7 +52,7 @@ impl Groups {
         }
     }
 
-    /// What a group says. Who is no member is told of one that he could ask to join, or is invited to.
+    /// Returns a group's details. A non-member can see a group only if they could ask to join it or are invited.
     pub async fn info(&self, reader: UserId, group: ConversationId) -> Result<GroupInfo, Fault> {
         check_group(group)?;
         let shard = self.core.shard_of(group);
@@ -97,7 +99,7 @@ impl Groups {
     }
 }
 
-/// `None`: the reader may not know of it.
+/// Returns `None` if the group is not visible to the reader.
 pub(super) fn info(state: &Look<'_>, reader: UserId, group: ConversationId) -> Option<GroupInfo> {
     let row = state.conversation(group)?;
     let of_group = row.group.as_ref()?;

@@ -1,7 +1,7 @@
-//! How somebody gets into a group without having been added: the door is open, he is invited, or he asks and an admin agrees.
+//! Joining a group without being added: because it is open, by invitation, or by a request that an admin approves.
 //!
-//! What always holds: who joins does it by a change of members like any other, which apply allows or not; what is looked at here only
-//! says which change to propose.
+//! Invariant: a join is an ordinary membership change, which apply authorizes. The checks here only select which change
+//! to propose.
 
 use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
 use sequencer::state::{Look, MemberRow, Pending, Role};
@@ -12,14 +12,15 @@ use super::{Groups, active_after, check_group, check_request};
 use crate::service::{exists, no_such_conversation, not_member};
 use crate::{Code, Fault};
 
-/// So many admins are told of a request to join; the others find it in the group's log.
+/// Maximum number of admins notified of a join request. The others find it in the group's log.
 const ADMINS_TOLD: usize = 16;
-/// In a larger group its owner is told alone: a stranger's request is not worth a look at so many members.
+/// In a larger group only the owner is notified, because a stranger's request does not justify scanning so many
+/// members.
 const SOUGHT_AMONG: u32 = 10_000;
 
 impl Groups {
-    /// Joins where the group lets the user in, else asks to. Gives the record that says it, and whether he is a member now; who is one
-    /// already, or has asked already, is told so without a record.
+    /// Joins the group if it admits the user, and otherwise requests to join. Returns the record's seq_id and whether
+    /// the user is now a member. If they already are one, or have already asked, no record is written.
     pub async fn join(
         &self,
         user: UserId,
@@ -33,7 +34,8 @@ impl Groups {
         }
         if known.settings.lets_in(user) {
             return match self.let_in(user, group, vec![user], request).await {
-                // Another device of his was faster: only members are told that they may not add, strangers that they are none.
+                // Another of the user's devices joined first. Only members get `NotAllowed`, while non-members get
+                // `NotMember`.
                 Err(fault) if fault.code == Code::NotAllowed => Ok((SeqId(0), true)),
                 answer => answer.map(|(seq, joined)| (seq, seq == SeqId(0) || joined == [user])),
             };
@@ -47,7 +49,7 @@ impl Groups {
         self.propose_edit(asked).await.map(|seq| (seq, false))
     }
 
-    /// The admins who are told that somebody asks to join.
+    /// The admins to notify of a join request.
     async fn admins(&self, group: ConversationId, member_count: u32) -> Result<Vec<UserId>, Fault> {
         let (mut admins, mut next) = (Vec::new(), (member_count <= SOUGHT_AMONG).then_some(UserId(0)));
         while let Some(after) = next.filter(|_| admins.len() < ADMINS_TOLD) {
@@ -60,7 +62,7 @@ impl Groups {
         Ok(admins)
     }
 
-    /// Answers an invitation; a request of one's own is taken back by declining.
+    /// Accepts or declines an invitation. Declining also withdraws the user's own join request.
     pub async fn answer(
         &self,
         user: UserId,
@@ -78,7 +80,7 @@ impl Groups {
         self.join(user, group, request).await
     }
 
-    /// Decides about requests: who is let in is a member by it. Gives the record, and who joined.
+    /// Approves or declines join requests. Returns the record's seq_id and the users who joined.
     pub async fn approve(
         &self,
         actor: UserId,
@@ -101,7 +103,8 @@ impl Groups {
     }
 }
 
-/// Only who has asked is let in this way; who is in by now may have been by an earlier attempt.
+/// Checks that the actor may approve and that all the users have asked. Current members also pass, since an earlier
+/// attempt may have admitted them.
 fn check_asked(state: &Look<'_>, actor: UserId, group: ConversationId, users: &[UserId]) -> Result<(), Fault> {
     let known = info(state, actor, group).ok_or_else(no_such_conversation)?;
     let is_in = |user: UserId| state.member(group, user).is_some_and(MemberRow::is_active);

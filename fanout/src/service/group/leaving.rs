@@ -1,4 +1,4 @@
-//! The end of an account, as far as groups are concerned.
+//! Removing a deleted account from its groups.
 
 use logstore::id::UserId;
 use sequencer::state::Look;
@@ -9,15 +9,16 @@ use super::{Groups, request_at};
 use crate::{Code, Fault};
 
 impl Groups {
-    /// Takes a user out of all groups; what was his has another owner then, or nobody in it.
+    /// Removes a user from all groups. A group that they owned gets a new owner, or becomes empty.
     pub(in crate::service) async fn leave_all(&self, user: UserId) -> Result<(), Fault> {
         for shard in self.core.sequencer.shards() {
-            // A shard that nobody writes to has no time of its own, and what is asked for has to be told from what was long ago.
+            // Advance the log time, which stands still on an idle shard. The request ids are made from it and must
+            // differ from old ones.
             self.core.execute(shard, Command::Probe).await?;
             let leaves = shard.look(|state, _| leaves(state, user)).await?;
             for leave in leaves {
                 match self.core.execute(shard, Command::GroupChange(leave)).await {
-                    // Somebody was faster.
+                    // The user was removed in the meantime.
                     Err(fault) if fault.code == Code::NotMember => {}
                     left => drop(left?),
                 }

@@ -1,4 +1,4 @@
-//! How long messages last: of a group, and of a 1:1, where it is said and told the same way.
+//! Message lifetimes. They are set and recorded in the same way for groups and 1:1s.
 
 use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
 use sequencer::{GroupEdit, GroupEdited};
@@ -9,12 +9,12 @@ use crate::{Code, Fault};
 
 /// The longest lifetime: a leap year.
 pub(in crate::service) const LIFETIME_SECONDS_MAX: usize = 366 * 24 * 3600;
-/// Below it a message is over before it has come.
+/// With a shorter lifetime, a message would expire before it arrived.
 const LIFETIME_MS_MIN: u64 = 1000;
 
 impl Groups {
-    /// What is said from now on disappears for everybody after so many milliseconds; 0: never. In a group its owner and admins say so, in a 1:1
-    /// both of them. Gives the record that says it; 0 if it was so already.
+    /// Makes new messages disappear for everyone after `lifetime_ms`, or never if that is 0. A group's owner and admins
+    /// may set it, as may either user of a 1:1. Returns the record's seq_id, or 0 if nothing changed.
     pub async fn set_lifetime(
         &self,
         actor: UserId,

@@ -1,10 +1,10 @@
-//! Links to join a group: whoever has one gets in, whatever the group says of others.
+//! Join links. Anyone who has one can join the group, regardless of its join policy.
 //!
 //! ```text
 //!   a link, in URL-safe base64:   group[16] | secret[16]
 //! ```
 //!
-//! What always holds: the secret is told once, to who has made the link; the log and all who read it have only a hash.
+//! Invariant: the secret is returned once, to the link's creator. The log and its readers have only a hash.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -15,19 +15,19 @@ use sequencer::{GroupChange, GroupEdited, LinkId, Refusal};
 use super::{Groups, check_request};
 use crate::{Code, Fault};
 
-/// A link that was made just now.
+/// A newly created join link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewLink {
-    /// What is given to those who may join.
+    /// The link to give to people who may join.
     pub text: String,
-    /// Names it in lists.
+    /// Its id in lists.
     pub id: LinkId,
-    /// The record that says that it was made.
+    /// The record of its creation.
     pub seq: SeqId,
 }
 
 impl Groups {
-    /// Makes a link by which so many may join until a time.
+    /// Creates a join link that is valid for `uses` joins or until `until`.
     pub async fn make_link(
         &self,
         actor: UserId,
@@ -45,7 +45,7 @@ impl Groups {
         Ok(NewLink { text, id: link, seq })
     }
 
-    /// Joins by a link. Gives the group, and the record that says it; 0: the user is a member already.
+    /// Joins through a link. Returns the group and the record's seq_id, which is 0 if the user is already a member.
     pub async fn join_by_link(
         &self,
         user: UserId,
@@ -71,14 +71,14 @@ impl Groups {
     }
 }
 
-/// What the log knows a link by. 128 random bits are not guessed back.
+/// The link's id in the log. A plain hash is enough, because the secret has 128 random bits.
 fn hash_of(secret: &[u8; 16]) -> LinkId {
     let mut hash = [0; 16];
     blake3::Hasher::new_derive_key("skein join link 1").update(secret).finalize_xof().fill(&mut hash);
     LinkId(u128::from_be_bytes(hash))
 }
 
-/// The group and the name of a link.
+/// Parses a link into its group and id.
 fn read(link: &str) -> Option<(ConversationId, LinkId)> {
     let bytes: [u8; 32] = URL_SAFE_NO_PAD.decode(link).ok()?.try_into().ok()?;
     let (group, secret) = bytes.split_at(16);

@@ -1,7 +1,9 @@
-//! How many groups a user may be in.
+//! The limit on the number of groups per user.
 //!
-//! His groups are spread over all shards, by their ids. What always holds: who has as many as he may is let into no other, except where he has
-//! hardly any in the shard of that one; so he may have a quarter more, should they be spread as unevenly as can be.
+//! A user's groups are spread over all shards by group id.
+//!
+//! Invariant: a user at the limit cannot join another group, unless they have very few groups on that group's shard.
+//! With the most uneven distribution, they can exceed the limit by a quarter.
 
 use logstore::id::{ConversationId, ConversationName, UserId};
 use sequencer::state::{Look, MemberRow};
@@ -9,12 +11,12 @@ use sequencer::state::{Look, MemberRow};
 use super::Groups;
 use crate::{Code, Fault};
 
-/// Who has less than this part of an even share of places in one shard is not counted in the others: that is nearly everybody, and a thousand
-/// are added at a time.
+/// If a user has less than an even share of the limit divided by this on one shard, the other shards are not counted.
+/// That covers nearly everyone, which matters because a thousand users can be added at once.
 const PART_OF_SHARE: u64 = 4;
 
 impl Groups {
-    /// Refuses if one of these is to come into a group and has no place for another one. Who is in it already has his place.
+    /// Fails if any of these users would exceed their group limit by joining. Current members always pass.
     pub(super) async fn check_places(&self, group: ConversationId, users: &[UserId]) -> Result<(), Fault> {
         self.core.confirmed_on(self.core.sequencer.shards(), || self.check_places_here(group, users)).await
     }
@@ -42,7 +44,8 @@ impl Groups {
     }
 }
 
-/// Those of `users` who are not in a group yet and have so many places in its shard, some of which they may have left.
+/// Those of `users` who are not in `group` and have at least `places` groups on its shard, including groups they have
+/// left.
 fn newcomers_with(state: &Look<'_>, group: ConversationId, users: &[UserId], places: u64) -> Vec<UserId> {
     let is_in = |user: UserId| state.member(group, user).is_some_and(MemberRow::is_active);
     let has_places = |user: UserId| state.places_of(user).iter().filter(|id| is_group(**id)).count() as u64 >= places;

@@ -1,6 +1,7 @@
-//! What of groups waits for a user's answer: invitations, and requests to join that he decides about.
+//! Counts the group invitations and join requests that await a user's answer.
 //!
-//! What always holds: signals only say where to look; whether something still waits is for the groups to say, whatever was read.
+//! Invariant: signals only indicate which groups to check. The group's state decides whether something is pending,
+//! regardless of which signals were read.
 
 use std::collections::BTreeSet;
 
@@ -13,24 +14,24 @@ use crate::service::HistoryQuery;
 use crate::service::message::as_sent;
 use crate::{Code, Fault};
 
-/// Pages of history that are looked through, of 500 records unless the table says otherwise. What a user changes of his own contacts is among
-/// them: these hold a change of each of 5,000 friends twice.
+/// Number of system log pages to scan, of 500 records each by default. The log also holds the user's own contact
+/// changes, and this covers two changes to each of 5,000 friends.
 const PAGES_MAX: usize = 20;
 
-/// How much waits.
+/// Counts of pending items.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Unanswered {
     /// Groups that the user is invited to.
     pub invitations: u32,
-    /// Requests of others to join a group that he owns or administers.
+    /// Join requests to groups that the user owns or administers.
     pub requests: u32,
 }
 
-/// A group, and who is invited to it or asks to join.
+/// A group, and a user who is invited to it or has asked to join.
 type Joiner = (ConversationId, UserId);
 
 impl Groups {
-    /// How much waits of what a user was told by his newest signals.
+    /// Counts the pending items among the user's recent signals.
     pub async fn unanswered(&self, user: UserId) -> Result<Unanswered, Fault> {
         let told = self.told(user).await?;
         let waiting = self.core.those_at(told, |(group, _)| *group, |state, joiner| waits(state, user, joiner)).await?;
@@ -38,7 +39,7 @@ impl Groups {
         Ok(Unanswered { invitations: invitations as u32, requests: (waiting.len() - invitations) as u32 })
     }
 
-    /// Of whom a user was told, each once.
+    /// The distinct invitations and join requests in a user's recent signals.
     async fn told(&self, user: UserId) -> Result<BTreeSet<Joiner>, Fault> {
         let (conversation, limit) = (ConversationId::system(user), usize::MAX);
         let (mut told, mut from) = (BTreeSet::new(), SeqId(0));
@@ -66,7 +67,7 @@ fn joiner(user: UserId, record: &Record) -> Option<Joiner> {
     Some((ConversationId::from_bytes(signal.content[..].try_into().ok()?), joiner))
 }
 
-/// Whether it is for `user` to answer: his own invitation, or somebody's request where he decides.
+/// Whether `user` has to answer: it is their own invitation, or a join request that they may decide.
 fn waits(state: &Look<'_>, user: UserId, (group, joiner): Joiner) -> bool {
     let settings = state.conversation(group).and_then(|row| row.settings.as_deref());
     let Some(pending) = settings.and_then(|settings| settings.pending(joiner)) else { return false };

@@ -1,4 +1,4 @@
-//! Media: who may upload what, and who may have it.
+//! The media service: upload permissions, download permissions and reference tracking.
 //!
 //! ```text
 //!   create ──▶ the client uploads ──▶ a message refers to it ──▶ its readers get it
@@ -7,9 +7,13 @@
 //!                     (sweep)
 //! ```
 //!
-//! What always holds: who may read a message that refers to it may get it, and who has uploaded it; to everybody else it is as if
-//! there were no such media. Whether a message can be read is asked of history alone, each time. What a message refers to is what it was sent
-//! with: an edit brings nothing, and who reads the message may read its earlier versions, too.
+//! Invariants:
+//!
+//! - A file can be downloaded by its uploader and by anyone who can read a message that refers to it. To everyone else
+//!   it appears not to exist.
+//! - Whether a message is readable is decided by a history read, every time.
+//! - A message refers to the media it was sent with. An edit adds none, and a message's readers can also read its
+//!   earlier versions.
 
 mod sending;
 mod sweep;
@@ -30,50 +34,50 @@ use crate::{Code, Fault, extras};
 
 pub use sweep::MediaSwept;
 
-/// Longest name of a type that is registered anywhere, and room.
+/// Maximum length of a MIME type. It fits the longest registered type with room to spare.
 pub(super) const MIME_BYTES_MAX: usize = 127;
-/// Longest name of a file that file systems take.
+/// The longest file name that file systems accept.
 pub(super) const NAME_BYTES_MAX: usize = 255;
-/// When a store that has failed is asked again.
+/// Retry delay after a store failure.
 const STORE_AGAIN: Duration = Duration::from_secs(1);
 
-/// Where media is, and for how long.
+/// The media store and its retention settings.
 pub struct MediaPolicy {
-    /// Keeps the bytes.
+    /// The store that holds the bytes.
     pub store: Arc<dyn MediaStore>,
-    /// What may be uploaded: "image/png", "image/*"; none: anything.
+    /// The MIME types that may be uploaded, such as "image/png" or "image/*". Empty allows all.
     pub types: Vec<String>,
-    /// How long a signed request is good.
+    /// Lifetime of a signed request.
     pub url_lifetime: Duration,
-    /// How long something is kept that no message refers to.
+    /// How long a file that no message refers to is kept.
     pub unused_lifetime: Duration,
-    /// Between two looks for such media.
+    /// Interval between sweeps for such files.
     pub sweep_every: Duration,
 }
 
-/// The rules of media.
+/// The media service.
 pub struct Media {
     core: Arc<Core>,
-    /// Without one there is no media here.
+    /// Unset if media is disabled.
     policy: OnceLock<MediaPolicy>,
     sweeps: sweep::Places,
 }
 
-/// Something to upload, and how.
+/// A granted upload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Upload {
-    /// By what messages refer to it.
+    /// The id by which messages refer to the file.
     pub media: MediaId,
-    /// What the client does next.
+    /// The request that the client must make.
     pub request: SignedRequest,
 }
 
-/// Something to download, and how.
+/// A granted download.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Download {
-    /// What it is.
+    /// The file's metadata.
     pub about: Arc<MediaAbout>,
-    /// What the client does next.
+    /// The request that the client must make.
     pub request: SignedRequest,
 }
 
@@ -82,7 +86,8 @@ impl Media {
         Media { core, policy: OnceLock::new(), sweeps: sweep::Places::default() }
     }
 
-    /// From now on there is media; once. Called inside a runtime, where what nothing refers to is looked for from then on.
+    /// Enables media and starts the periodic sweep for unreferenced files. Only the first call has an effect. Must be
+    /// called inside a runtime.
     pub fn keep_by(self: &Arc<Self>, policy: MediaPolicy) {
         let every = policy.sweep_every;
         if self.policy.set(policy).is_err() {
@@ -91,7 +96,7 @@ impl Media {
         tokio::spawn(sweep::run(Arc::downgrade(self), every));
     }
 
-    /// Announces an upload; the same request repeated names the same media.
+    /// Declares an upload. A retry with the same `request` id returns the same media id.
     pub async fn create(&self, user: UserId, request: ClientMsgId, about: MediaAbout) -> Result<Upload, Fault> {
         let policy = self.policy()?;
         check_request(request)?;
@@ -110,7 +115,8 @@ impl Media {
         Ok(Upload { media, request: signed })
     }
 
-    /// How to download something, for who may: by a message of this conversation, or of any.
+    /// Grants a download, if the user has access through a message in conversation `by`, or in any conversation if
+    /// `None`.
     pub async fn get(&self, user: UserId, media: MediaId, by: Option<ConversationId>) -> Result<Download, Fault> {
         let policy = self.policy()?;
         let row = self.visible(user, media, by).await?;
@@ -119,8 +125,10 @@ impl Media {
         Ok(Download { about: row.about, request })
     }
 
-    /// The bytes of media are in the store of this node, all of them. If it was given up meanwhile, that is refused, and whoever has them removes
-    /// them. Who asks two nodes where to upload may do so twice: then they go here if they came there first.
+    /// Records that a file is completely stored on this node.
+    ///
+    /// Fails if the media was abandoned in the meantime, and the caller must then remove the bytes. A client that asked
+    /// two nodes may upload twice. If the other copy arrived first, this one is removed.
     pub async fn uploaded(&self, media: MediaId) -> Result<(), Fault> {
         let store = &self.policy()?.store;
         let place = store.place();
@@ -130,7 +138,7 @@ impl Media {
         if is_here { Ok(()) } else { store.remove(media).await.map_err(failed) }
     }
 
-    /// A store of others tells nobody what has come: it is asked when somebody wants to know.
+    /// Checks that a file has been uploaded. An external store sends no notification, so it is queried on demand.
     async fn check_uploaded(&self, media: MediaId, row: &MediaRow) -> Result<(), Fault> {
         let store = &self.policy()?.store;
         match () {
@@ -141,13 +149,13 @@ impl Media {
         }
     }
 
-    /// What is known of media that this user may have.
+    /// Returns the media's row, if this user has access to it.
     async fn visible(&self, user: UserId, media: MediaId, by: Option<ConversationId>) -> Result<MediaRow, Fault> {
         let row = self.row(media).await?.filter(MediaRow::is_there).ok_or_else(no_such_media)?;
         if row.owner == user || self.reads_of(user, media, &row, by).await? { Ok(row) } else { Err(no_such_media()) }
     }
 
-    /// Whether a user may read a message that refers to it.
+    /// Whether the user can read any message that refers to the media.
     async fn reads_of(
         &self,
         user: UserId,
@@ -163,7 +171,7 @@ impl Media {
                 return Ok(true);
             }
         }
-        // A message may be read before it is noted that it was sent.
+        // A message can be read before its send has been recorded in the media's row.
         for (message, _) in row.sending.iter().filter(|(message, _)| is_asked(message.conversation)) {
             if let Some(seq) = self.core.shard_of(message.conversation).place_of(*message).await?
                 && self.reads(user, message.conversation, seq, media).await?
@@ -174,7 +182,8 @@ impl Media {
         Ok(false)
     }
 
-    /// Of the conversations where something is referred to those that a user is in, or was: a thousand messages elsewhere are not worth a look each.
+    /// The referring conversations that the user is or was in. This avoids reading up to a thousand messages in other
+    /// conversations.
     async fn conversations_of(&self, user: UserId, row: &MediaRow) -> Result<HashSet<ConversationId>, Fault> {
         let sent = row.messages.iter().map(|(conversation, _)| *conversation);
         let all: HashSet<ConversationId> = sent.chain(row.sending.iter().map(|(m, _)| m.conversation)).collect();
@@ -211,7 +220,7 @@ impl Media {
         }
     }
 
-    /// A 1:1 need not be open yet.
+    /// Checks that the user is a member. A 1:1 need not be open yet.
     async fn check_member(&self, user: UserId, conversation: ConversationId) -> Result<(), Fault> {
         match named(conversation)? {
             ConversationName::Direct(low, high) if user == low || user == high => Ok(()),
@@ -226,7 +235,7 @@ impl Media {
         }
     }
 
-    /// Refuses early what apply would refuse, to say why.
+    /// Checks the upload quotas ahead of apply, in order to give a specific error.
     async fn check_uploads(&self, user: UserId, media: MediaId, size: u64) -> Result<(), Fault> {
         let look = self.core.home_of(user).look(|state, _| {
             let is_new = state.media(media).is_none();
@@ -258,7 +267,7 @@ impl Media {
     }
 }
 
-/// The media that a request creates: known at its owner's home, and the same for a retry.
+/// Derives a request's media id. It is the same for a retry, and maps to the owner's home shard.
 fn media_of(owner: UserId, request: ClientMsgId) -> MediaId {
     let mut hasher = blake3::Hasher::new_derive_key("skein media 1");
     hasher.update(&owner.0.to_le_bytes()).update(&request.0.to_le_bytes());
@@ -284,7 +293,7 @@ fn check_about(about: MediaAbout, policy: &MediaPolicy, bytes_max: u64) -> Resul
     }
 }
 
-/// A type and a subtype without parameters, as RFC 6838 has them.
+/// Whether this is a type and subtype without parameters, as in RFC 6838.
 fn is_mime(mime: &str) -> bool {
     let is_part = |part: &str| {
         let may = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$&-^_.+".contains(&byte);
@@ -301,12 +310,13 @@ fn takes(types: &[String], mime: &str) -> bool {
     types.is_empty() || types.iter().any(is_one)
 }
 
-/// None is one, too: then whoever downloads it finds a name. Clients write files of this name.
+/// Whether this is a safe file name, since clients create files with it. An empty name is allowed, and the downloader
+/// then chooses one.
 fn is_file_name(name: &str) -> bool {
     name.len() <= NAME_BYTES_MAX && is_as_seen(name) && !name.contains(['/', '\\']) && name != "." && name != ".."
 }
 
-/// Said of what does not exist and of what is not the asker's to know of.
+/// The error for both media that does not exist and media that the caller may not see.
 fn no_such_media() -> Fault {
     Fault::new(Code::NoSuchMedia, "no such media")
 }

@@ -1,8 +1,11 @@
-//! Messages that refer to media, on their way.
+//! The send path of messages that refer to media.
 //!
-//! What always holds: a message refers only to what is there and what its sender may have; that is noted where the media is known before the
-//! message is proposed, so that nothing is removed meanwhile; what has become of the message is noted after it. What a crash leaves open
-//! in between, a sweep settles.
+//! Invariants:
+//!
+//! - A message refers only to uploaded media that its sender has access to.
+//! - The reference is recorded on the media's shard before the message is proposed, so the file cannot be removed in
+//!   between.
+//! - The message's outcome is recorded afterwards. If a crash prevents that, a sweep settles it.
 
 use std::sync::Arc;
 
@@ -18,24 +21,25 @@ use crate::service::message::{Outgoing, SendOutcome};
 use crate::service::send::Done;
 use crate::{Code, Fault, extras};
 
-/// A message that was noted: its position in its request, its name, and what was noted that it refers to.
+/// A message with recorded references: its position in the request, its identity, and the media.
 type Referring = (usize, MessageName, Vec<MediaId>);
 
-/// What came of noting the messages of a request.
+/// The result of recording a request's media references.
 #[derive(Default)]
 struct Noted {
     referring: Vec<Referring>,
-    /// For good, by position.
+    /// Permanent failures, by position.
     refused: Vec<(usize, Fault)>,
-    /// For now, by conversation.
+    /// Temporary failures, by conversation.
     failed: HashMap<ConversationId, Fault>,
 }
 
 impl Media {
-    /// Notes what the messages of a request refer to, before they are proposed.
+    /// Records the media references of a request's messages, before they are proposed.
     ///
-    /// A message that may not refer to it is made one that apply refuses, so that it keeps its place in the order and what follows
-    /// is not stopped. Conversations of messages that could not be noted this time are given back: nothing is sent there.
+    /// A message with a forbidden reference is turned into one that apply refuses, so it keeps its pipeline position
+    /// and does not block later messages. Also returns the conversations in which recording failed temporarily. Nothing
+    /// must be sent to those.
     pub(in crate::service) async fn refer(
         self: &Arc<Self>,
         sender: UserId,
@@ -83,8 +87,9 @@ impl Media {
         noted
     }
 
-    /// Notes a message with all that it refers to, at once: an album costs the commit that a picture does. Gives what was noted, and why not all
-    /// of it was. A message that was accepted before is answered as it was then, whatever has become of its files.
+    /// Records all of a message's references concurrently, so an album takes no longer to commit than one picture.
+    /// Returns those recorded, and an error if any failed. A message that was accepted earlier gets its original
+    /// outcome, whatever has happened to its files.
     async fn refer_to_all(&self, message: MessageName, media: Vec<MediaId>) -> (Vec<MediaId>, Option<Fault>) {
         let noted = join_all(media.iter().copied().map(|media| self.refer_to(message, media))).await;
         let (mut referred, mut faults) = (Vec::with_capacity(media.len()), Vec::new());
@@ -94,7 +99,7 @@ impl Media {
                 Err(fault) => faults.push(fault),
             }
         }
-        // What is refused for good is not tried again for the sake of the others.
+        // Prefer a permanent failure, since retrying for the others would be pointless.
         let why_not = faults.into_iter().min_by_key(|fault| fault.retry_after);
         match why_not {
             Some(fault) if fault.retry_after.is_zero() => (referred, self.unless_accepted(message, fault).await),
@@ -123,7 +128,7 @@ impl Media {
         })
     }
 
-    /// Notes what has become of messages.
+    /// Records the messages' outcomes in their media's rows.
     async fn settle(self: Arc<Self>, messages: Vec<(MessageName, SeqId, Vec<MediaId>)>) {
         for (message, seq, media) in messages {
             join_all(media.into_iter().map(|media| self.settle_one(media, message, seq))).await;
@@ -136,7 +141,7 @@ impl Media {
         }
     }
 
-    /// A message has been recalled: what only it referred to goes.
+    /// Releases a recalled message's media. Files that nothing else refers to are removed.
     pub(in crate::service) async fn release(self: &Arc<Self>, recalled: &Record) {
         let head = &recalled.head;
         let message = MessageName { conversation: head.conversation, sender: head.sender, id: head.client_msg_id };
@@ -146,7 +151,7 @@ impl Media {
 
     async fn release_one(self: &Arc<Self>, media: MediaId, message: MessageName, seq: SeqId) {
         let messages = vec![(message.conversation, seq)];
-        // It may have been recalled before it was noted that it was sent.
+        // The recall may come before the send's outcome was recorded.
         let settled = self.step(MediaStep::Settle { media, message, seq }).await;
         let released = MediaStep::Release { media, messages, idle_before: TimeMs(u64::MAX) };
         match settled.and(self.step(released).await) {
@@ -156,7 +161,7 @@ impl Media {
     }
 }
 
-/// Where a message is; 0: nowhere, and it will not be. Nothing is said of one that may be sent again.
+/// A message's seq_id, or 0 if it was permanently refused. `None` if it may be resent.
 fn place(outcome: &SendOutcome) -> Option<SeqId> {
     match outcome {
         Ok(stored) => Some(stored.seq),

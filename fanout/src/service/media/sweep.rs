@@ -1,9 +1,13 @@
-//! Looks for media that nothing refers to, and removes its bytes.
+//! Garbage collection of media that no message refers to.
 //!
-//! What always holds: whether a message refers to something is read in the log, however the message went: trimmed, erased, recalled; the
-//! log says that media is given up before a byte of it goes; that is decided where its shard is led, and the bytes go where they are. A few rows
-//! are looked at at a time, and what a round has no time for the next one begins with. What fails keeps nothing else from being looked at. What was
-//! created since the last Seal is left alone.
+//! Invariants:
+//!
+//! - Whether a message still refers to a file is read from the log, which covers trims, erasures and recalls alike.
+//! - Media is marked as abandoned in the log before any of its bytes are removed. The shard's leader decides that, and
+//!   the node that holds the bytes removes them.
+//! - Rows are examined in small batches, and a round that runs out of time is continued by the next.
+//! - One failure does not stop the rest of the sweep.
+//! - Media created since the last seal is not touched.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -18,28 +22,28 @@ use super::Media;
 use crate::media_store::UPLOAD_TAKES;
 use crate::{Code, Fault, extras};
 
-/// Rows looked for at once.
+/// Rows fetched per batch.
 const ROWS: usize = 256;
-/// A round stops here.
+/// Time limit of one round.
 const ROUND: Duration = Duration::from_secs(600);
-/// By then a message was sent or was not, whatever failed: nobody waits so long for an answer.
+/// After this long, a send's outcome is final, whatever failed. No caller waits this long for a response.
 const SENT_WITHIN_MS: u64 = 10 * 60 * 1000;
 
-/// Where the next round begins in each shard.
+/// The position at which the next round starts in each shard.
 pub(super) type Places = Mutex<HashMap<ShardId, MediaId>>;
 
-/// What a round has done.
+/// The result of a sweep round.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MediaSwept {
-    /// Media looked at.
+    /// Number of media examined.
     pub seen: u64,
-    /// Given up, its bytes removed.
+    /// Number abandoned and removed.
     pub removed: u64,
-    /// Not seen to this time.
+    /// Number of failures, left for a later round.
     pub failed: u64,
 }
 
-/// Sweeps from time to time until the services are gone.
+/// Sweeps periodically until the services are dropped.
 pub(super) async fn run(media: Weak<Media>, every: Duration) {
     let mut tick = tokio::time::interval(every);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -55,8 +59,8 @@ pub(super) async fn run(media: Weak<Media>, every: Duration) {
 }
 
 impl Media {
-    /// Gives up what nothing refers to of the shards that are led here, and removes what was given up and is here, until everything was looked at
-    /// or time is over. Each shard has its share of it, and what the ones before it leave.
+    /// Abandons unreferenced media on the shards that this node leads, and removes abandoned files that are stored
+    /// here. Runs until it is done or `until`. Each shard gets an equal share of the remaining time.
     pub async fn sweep(self: &Arc<Self>, until: Instant) -> MediaSwept {
         let mut swept = MediaSwept::default();
         let shards = self.core.sequencer.shards();
@@ -72,7 +76,7 @@ impl Media {
     }
 
     async fn sweep_shard(self: &Arc<Self>, shard: &Shard, until: Instant, swept: &mut MediaSwept) -> Result<(), Fault> {
-        // A shard that nobody writes to has no time of its own: this moves it on.
+        // Advance the log time, which stands still on an idle shard.
         shard.execute(Command::Probe).await?;
         let mut after = self.sweeps.lock().remove(&shard.id()).unwrap_or_default();
         loop {
@@ -99,7 +103,7 @@ impl Media {
         }
     }
 
-    /// Notes what has become of messages that refer to it, and removes it if none is left. Says whether it has.
+    /// Updates a file's references, and removes the file if none remain. Returns whether it was removed.
     async fn tidy(self: &Arc<Self>, shard: &Shard, media: MediaId) -> Result<bool, Fault> {
         let look = shard.look(|state, _| (state.media(media).cloned(), state.time()));
         let (Some(row), now) = look.await? else { return Ok(false) };
@@ -123,7 +127,7 @@ impl Media {
         Ok(TimeMs(now.0.saturating_sub(lifetime_ms)))
     }
 
-    /// Notes what has become of messages of which that was never said.
+    /// Records the outcomes of old sends that were never settled.
     async fn settle_old(&self, media: MediaId, row: &MediaRow, now: TimeMs) -> Result<(), Fault> {
         for &(message, _) in row.sending.iter().filter(|(_, since)| since.0 + SENT_WITHIN_MS < now.0) {
             let place = self.core.shard_of(message.conversation).place_of(message).await?;
@@ -132,7 +136,7 @@ impl Media {
         Ok(())
     }
 
-    /// Messages that do not refer to it any more.
+    /// The messages that no longer refer to the media.
     async fn unreadable(&self, media: MediaId, row: &MediaRow) -> Result<Vec<(ConversationId, SeqId)>, Fault> {
         let mut gone = Vec::new();
         for &(conversation, seq) in &row.messages {
@@ -141,7 +145,7 @@ impl Media {
             match shard.history(conversation, seq, seq, 1, usize::MAX).await.map_err(Fault::from) {
                 Ok(found) if found.iter().any(|record| extras::refers_to(record, media)) => {}
                 Ok(_) => gone.push((conversation, seq)),
-                // What cannot be read may refer to it.
+                // An unreadable message might still refer to it.
                 Err(fault) if fault.code == Code::Damaged => {}
                 Err(fault) => return Err(fault),
             }
@@ -149,14 +153,15 @@ impl Media {
         Ok(gone)
     }
 
-    /// Removes the bytes of media that was given up, after somebody said so.
+    /// Removes the bytes of media that may just have been abandoned.
     pub(super) async fn remove_if_leaving(self: Arc<Self>, media: MediaId) {
         if let Err(fault) = self.remove(media).await {
             tracing::info!(%fault, %media, "its bytes go later");
         }
     }
 
-    /// Removes the bytes of media that was given up, if it was. As long as a signed request may bring them back it is looked at again.
+    /// Removes the bytes of media if it has been abandoned. It is revisited for as long as a signed request could
+    /// upload them again.
     async fn remove(&self, media: MediaId) -> Result<bool, Fault> {
         let shard = self.core.sequencer.shard_of_media(media);
         shard.fresh().await?;

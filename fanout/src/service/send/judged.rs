@@ -1,7 +1,10 @@
-//! What is said of messages before they are proposed; who says it: [`crate::before_send`].
+//! Applies the pre-send hook's verdicts to messages before they are proposed. The hook itself is in
+//! [`crate::before_send`].
 //!
-//! What always holds: a message that is refused keeps its place in the pipeline, and its content comes into no log. If an earlier attempt has
-//! appended it, its sender is told where it is, whatever is said of it now.
+//! Invariants:
+//!
+//! - A rejected message keeps its slot in the pipeline, and its content is never written to any log.
+//! - If an earlier attempt already appended the message, the sender gets its position regardless of the new verdict.
 
 use bytes::Bytes;
 use hashbrown::HashMap;
@@ -13,22 +16,23 @@ use crate::before_send::{Asked, BeforeSend, Question, Verdict};
 use crate::service::{Outgoing, SendOutcome};
 use crate::{Code, Fault};
 
-/// Messages of a request that are being asked about.
+/// The messages of a request that are awaiting a verdict.
 pub(super) struct Judged {
     asked: Asked,
-    /// Where they are in the request.
+    /// Their positions in the request.
     positions: Vec<usize>,
 }
 
 impl Sender {
-    /// Messages are asked about from now on, once.
+    /// Installs the pre-send hook. Only the first call has an effect.
     pub(in crate::service) fn ask_first(&self, before: BeforeSend) {
         if self.before.set(before).is_err() {
             tracing::warn!("somebody is asked about messages already");
         }
     }
 
-    /// Begins to ask about what is sent, but for what is refused anyway; `None`: nothing is asked.
+    /// Starts the hook's check of `messages`, skipping those to conversations in `refused`. Returns `None` if there is
+    /// nothing to check.
     pub(super) fn ask(&self, sender: UserId, messages: &[Outgoing], refused: &[ConversationId]) -> Option<Box<Judged>> {
         let before = self.before.get()?;
         let (mut positions, mut questions) = (Vec::new(), Vec::new());
@@ -41,7 +45,7 @@ impl Sender {
         (!questions.is_empty()).then(|| Box::new(Judged { asked: before.ask(questions), positions }))
     }
 
-    /// Asks about the new content of a message.
+    /// Runs the hook on the new content of an edited message.
     pub(in crate::service) async fn check_edit(
         &self,
         sender: UserId,
@@ -57,7 +61,8 @@ impl Sender {
     }
 }
 
-/// Waits for what is said of a request, and does it. Gives why conversations take nothing of it for now.
+/// Waits for a request's verdicts and applies them. If the hook failed, also returns the fault for each affected
+/// conversation.
 pub(super) async fn settle(mut request: Request) -> (Request, HashMap<ConversationId, Fault>) {
     let Some(judged) = request.judged.take() else { return (request, HashMap::new()) };
     let Judged { asked, positions } = *judged;
@@ -71,7 +76,8 @@ pub(super) async fn settle(mut request: Request) -> (Request, HashMap<Conversati
     }
 }
 
-/// Has refused messages proposed without what they say, as a kind that no log takes, but under the hashes of what was sent.
+/// Rewrites rejected messages so that they are proposed with an empty body and a kind the log never accepts, but with
+/// their original hashes.
 fn refuse(mut request: Request, verdicts: impl Iterator<Item = (usize, Verdict)>) -> Request {
     let why_not = |(position, verdict): (usize, Verdict)| match verdict {
         Verdict::Allow => None,
@@ -99,7 +105,8 @@ fn refuse(mut request: Request, verdicts: impl Iterator<Item = (usize, Verdict)>
     request
 }
 
-/// What the log says of a kind that it never takes. Whatever else it says holds: where the message is, or that it has to be sent again.
+/// Whether this is the log's response to a kind it never accepts. Any other outcome stands, such as the message's
+/// existing position or a request to resend.
 fn is_not_taken(outcome: &SendOutcome) -> bool {
     outcome.as_ref().is_err_and(|fault| fault.code == Code::Internal)
 }

@@ -1,10 +1,10 @@
-//! Attaching, modelled: a real shard state and a real hub, with every delay in the test's hands.
+//! A model test of subscribing. It uses a real shard state and a real hub, and the test controls every delay.
 //!
-//! The world applies entries at once and dispatches them when told to. A device connects (its announcement takes
-//! effect), is answered later, breaks off, comes again with the cursor it was told; the gateway of the model holds and
-//! drops as the fence says. The gateway may come to another replica, where those who are live go on without an
-//! announcement. In the end every device must have got exactly what its user may see, once and in order, with no
-//! following message to help.
+//! The world applies entries immediately and dispatches them on request. A device connects (its subscription takes
+//! effect), gets the response later, disconnects, and reconnects with its last cursor. The model's gateway holds and
+//! drops deliveries as the fence requires. The gateway may switch to another replica, where live connections continue
+//! without resubscribing. In the end every device must have received exactly what its user may see, once and in order,
+//! without relying on a later message to reveal a gap.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use crate::visible::Span;
 const SHARD: ShardId = ShardId(1);
 const GATEWAY: GatewayId = GatewayId(9);
 
-/// One device of a user: what it has, and its connection if there is one.
+/// One device of a user, with what it has received and its connection, if any.
 struct Device {
     user: UserId,
     told: LogIndex,
@@ -44,11 +44,11 @@ struct Connection {
 }
 
 enum Stage {
-    /// Announced; what arrives is held until the answer is there.
+    /// Subscribed. Deliveries are held until the response arrives.
     Pending { fence: Option<Fence>, held: Vec<(LogIndex, Vec<(ConversationId, SeqId)>)> },
-    /// Has everything up to an entry: the answer is as of one, and what follows comes in order.
+    /// Has everything up to the entry `as_of`. Later entries arrive in order.
     Live { as_of: LogIndex },
-    /// Told to announce itself anew.
+    /// Told to resubscribe.
     Reset,
 }
 
@@ -56,10 +56,10 @@ fn listener(connection: ConnectionId) -> Listener {
     Listener { gateway: GATEWAY, connection }
 }
 
-/// Connections on their way from one replica to another.
+/// Connections that are moving from one replica to another.
 struct Joining {
     hub: Hub,
-    /// How many entries they have.
+    /// The number of entries they have received.
     upto: usize,
     connections: Vec<(ConnectionId, UserId)>,
 }
@@ -72,7 +72,7 @@ struct World {
     dispatched: usize,
     hub: Mutex<Hub>,
     whereabouts: Whereabouts,
-    /// Entries that were not dispatched here, and have not been made up for.
+    /// The open gap, if entries were skipped here and no survey has covered them yet.
     gap: Option<Gap>,
     joining: Option<Joining>,
     devices: Vec<Device>,
@@ -83,7 +83,7 @@ struct World {
 }
 
 impl World {
-    /// Four users, a group of the first two, one device each.
+    /// Creates four users with one device each, and a group of the first two.
     fn new() -> World {
         let mut world = World {
             state: ShardState::new(SHARD),
@@ -152,7 +152,7 @@ impl World {
         outcomes
     }
 
-    /// Carries effects from the shard to itself until none is left.
+    /// Delivers the shard's effects to itself until none are left.
     fn pump(&mut self) {
         while let Some((incarnation, first, effects)) = self.state.outbox(SHARD, 100) {
             let Outcome::Effects { last } = self.apply(Command::Effects { from: SHARD, incarnation, first, effects })
@@ -200,7 +200,7 @@ impl World {
         ConversationId::direct(initiator, peer)
     }
 
-    /// A device announces itself; the old connection, if any, stays until it is detached.
+    /// Subscribes a device on a new connection. Its old connection, if any, stays until it is detached.
     fn announce(&mut self, device: usize) -> ConnectionId {
         let id = self.next_connection();
         self.announce_as(device, id);
@@ -217,7 +217,7 @@ impl World {
         Announcement { gateway: GATEWAY, connection, user, cursor, bodies: true }
     }
 
-    /// The same, but a device that has missed nothing is answered at once.
+    /// Like `announce`, but a device that has missed nothing gets its response immediately.
     fn announce_now(&mut self, device: usize) {
         let id = self.next_connection();
         let Device { user, told: cursor, .. } = self.devices[device];
@@ -245,7 +245,7 @@ impl World {
         self.devices[device].connection = Some(Connection { id: connection, stage });
     }
 
-    /// The answer of a device's announcement comes in.
+    /// Delivers the response to a device's subscription.
     fn answer(&mut self, device: usize) {
         let source = Source { world: &self.records };
         let device = &mut self.devices[device];
@@ -275,7 +275,7 @@ impl World {
         self.hub.lock().detach(listener(connection), user);
     }
 
-    /// Everybody is marked who has a row.
+    /// Adds every user who has a row to the filter and closes the gap.
     fn survey(&mut self) {
         let Some(gap) = self.gap.take() else { return };
         let has_row = |user: &&UserId| self.state.conversations_of(**user).next().is_some();
@@ -283,7 +283,7 @@ impl World {
         self.whereabouts.gaps.close(SHARD, gap);
     }
 
-    /// The next applied entry is handed out.
+    /// Dispatches the next applied entry.
     fn dispatch(&mut self) -> bool {
         let Some(batch) = self.log.get(self.dispatched).cloned() else { return false };
         self.dispatched += 1;
@@ -311,8 +311,8 @@ impl World {
         }
     }
 
-    /// The gateway comes to another replica, which has handed out so many entries. Who is live is to go on there; if some were just
-    /// about to do that at the replica that is left, nobody can say how far they are.
+    /// Switches the gateway to another replica, which has dispatched `dispatched` entries. Live connections resume
+    /// there. If a previous switch was still in progress, their position is unknown and they are reset instead.
     fn change_replica(&mut self, dispatched: usize) {
         let (goes_on, upto) = (self.joining.take().is_none(), self.dispatched);
         let (mut hub, mut connections) = (Hub::new(SHARD), Vec::new());
@@ -339,7 +339,7 @@ impl World {
         self.dispatched = dispatched;
     }
 
-    /// They are where the replica is, and are put among those who have announced themselves there.
+    /// Catches the moving connections up to the replica and merges them into its audience.
     fn join(&mut self) {
         let Some(Joining { mut hub, upto, connections }) = self.joining.take() else { return };
         for at in upto..self.dispatched {
@@ -357,7 +357,7 @@ impl World {
         while self.dispatch() {}
     }
 
-    /// The dispatcher loses the tail: everything applied so far is gone for it.
+    /// Makes the dispatcher lose the tail, skipping everything applied so far.
     fn reset(&mut self) {
         self.dispatched = self.log.len();
         self.gap = Some(self.whereabouts.gaps.open(SHARD));
@@ -367,7 +367,7 @@ impl World {
         }
     }
 
-    /// Lets everything internal happen, and checks what every connected device then has.
+    /// Runs all pending internal steps, then checks what every connected device has received.
     fn settle(&mut self) {
         for device in 0..self.devices.len() {
             let reset = self.devices[device].connection.as_ref().filter(|c| matches!(c.stage, Stage::Reset));
@@ -397,7 +397,8 @@ impl World {
 }
 
 impl Device {
-    /// Takes an entry's records as its connection does: what it waits for holds them, what it has is dropped.
+    /// Handles an entry's records as a connection would. They are held while the subscription is pending, and dropped
+    /// if already received.
     fn take(&mut self, index: LogIndex, records: &[(ConversationId, SeqId)]) {
         match self.connection.as_mut().map(|connection| &mut connection.stage) {
             Some(Stage::Pending { held, .. }) => held.push((index, records.to_vec())),
@@ -410,7 +411,7 @@ impl Device {
         }
     }
 
-    /// Takes a record, which must be the next that it has not got.
+    /// Stores a record, which must come after all those already received in its conversation.
     fn keep(&mut self, conversation: ConversationId, seq: SeqId) {
         let got = self.got.entry(conversation).or_default();
         assert!(got.last().is_none_or(|last| *last < seq), "{conversation} {seq} again or late: {got:?}");
@@ -418,7 +419,7 @@ impl Device {
     }
 }
 
-/// The log as history reads it.
+/// The log as seen by history reads.
 struct Source<'a> {
     world: &'a [Record],
 }

@@ -1,10 +1,10 @@
-//! Random interleavings of everything that can happen.
+//! Random interleavings of all the model's steps.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// Everything that can happen, with who it happens to.
+/// A step of the model, with the user or device it applies to.
 #[derive(Clone, Debug)]
 enum Step {
     Send(usize),
@@ -54,7 +54,7 @@ impl World {
                 self.send(direct, a);
             }
             Step::Burst(sender) => {
-                // One entry: messages to the group, a return of its sender between them, and one more.
+                // A single entry with messages to the group, the removal of their sender, and one more message.
                 let mut commands: Vec<Command> = (0..3).map(|_| self.message(self.group, sender)).collect();
                 let request = self.id();
                 let (group, actor, user) = (self.group, self.users[0], self.users[sender]);
@@ -93,7 +93,7 @@ proptest! {
         let (ben, cam) = (world.users[1], world.users[2]);
         world.device(ben);
         world.device(cam);
-        // Who is nowhere yet may wait from the beginning.
+        // Users with no conversation yet may start out as idle subscribers.
         [2, 3].into_iter().filter(|device| waits[device - 2]).for_each(|device| world.announce_now(device));
         for step in steps {
             world.step(step);

@@ -1,5 +1,5 @@
-//! The shortest traces of the explicit-state model that concern a replica's side, with nothing following the record that
-//! could be lost.
+//! The shortest traces from the explicit-state model that involve the replica's side. No later record follows the one
+//! that could be lost.
 
 use super::*;
 
@@ -193,13 +193,13 @@ fn a_second_device_at_the_new_replica_takes_nothing_from_the_first_that_is_on_it
     world.change_replica(dispatched);
     world.send(world.group, 0);
     world.remove(1);
-    // As of now there is no seat for him.
+    // In the applied state, the user no longer has a seat.
     world.announce(second);
     world.join();
     world.settle();
 }
 
-/// Cam has no conversation, and his device waits.
+/// Returns a world in which Cam has no conversation and Cam's device is an idle subscriber.
 fn with_one_who_waits() -> World {
     let mut world = World::new();
     world.announce_now(2);
