@@ -1,4 +1,4 @@
-//! What a node says of itself, to administrators and to the other nodes.
+//! Node metadata and status reports, for administrators and the other nodes.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -14,25 +14,25 @@ use crate::media::base_url;
 use crate::wire::{convert, proto};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Between tries to have it known: a shard without a leader has one again by then.
+/// Delay between attempts to publish the metadata. Long enough for a shard to elect a leader.
 const TELL_AGAIN: Duration = Duration::from_secs(1);
 
-/// What every node knows of a node, also while that one is away.
+/// Node metadata replicated to every node, so it is available while the node is down.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Known {
-    /// Where the machine is.
+    /// The machine's zone.
     pub zone: String,
-    /// What it does.
+    /// The node's roles.
     pub roles: Vec<String>,
-    /// Of the program.
+    /// The software version.
     pub version: String,
-    /// How clients reach its HTTP port, where media is; empty: it does not say.
+    /// Base URL at which clients reach the node's HTTP port, which serves media. Empty if not advertised.
     #[serde(default)]
     pub media: String,
 }
 
 impl Known {
-    /// What is said of a node in the cluster; nothing of one that never said anything.
+    /// Returns the metadata that `node` has published, or empty values if it has published none.
     pub fn of(node: NodeId, sequencer: &Sequencer) -> Known {
         let facts = sequencer.facts();
         let known = facts.get(&name_of(node)).and_then(|text| serde_json::from_str(text).ok());
@@ -44,7 +44,7 @@ fn name_of(node: NodeId) -> String {
     format!("node/{node}")
 }
 
-/// What does not change while it runs.
+/// Node properties that are fixed while the process runs.
 #[derive(Clone, Debug)]
 pub struct About {
     node: NodeId,
@@ -55,7 +55,7 @@ pub struct About {
 }
 
 impl About {
-    /// The node that a configuration makes.
+    /// Describes a node from its configuration.
     pub fn of(config: &Config, node: NodeId, http: SocketAddr) -> About {
         let role = |role: &RoleName| match role {
             RoleName::Gateway => "gateway",
@@ -70,12 +70,12 @@ impl About {
         }
     }
 
-    /// Which node it is.
+    /// The node's id.
     pub fn node(&self) -> NodeId {
         self.node
     }
 
-    /// Has every node of the cluster know it, if they do not yet; tries as long as the shards are there.
+    /// Publishes the metadata to the cluster unless it is already there. Retries for as long as the sequencer exists.
     pub async fn tell(self, sequencer: Weak<Sequencer>) {
         let known = Known { zone: self.zone, roles: words(&self.roles), version: VERSION.into(), media: self.media };
         let known = serde_json::to_string(&known).expect("words are JSON");
@@ -89,7 +89,7 @@ impl About {
         }
     }
 
-    /// All there is to say now.
+    /// Builds the node's current status report.
     pub fn report(&self, sequencer: &Sequencer, now: TimeMs) -> proto::NodeReport {
         let nodes = sequencer.nodes();
         let address = nodes.into_iter().find(|one| one.node == self.node).map_or_else(String::new, |one| one.address);
@@ -108,7 +108,7 @@ impl About {
         }
     }
 
-    /// 0 where the file system does not say.
+    /// Returns 0 if the file system does not report its free space.
     fn disk_free_bytes(&self) -> u64 {
         let disk = rustix::fs::statvfs(&self.data_dir);
         disk.map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))

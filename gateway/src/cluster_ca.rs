@@ -1,13 +1,16 @@
-//! A cluster's certificate authority: by what it signs, nodes know who is one of them.
+//! The cluster's certificate authority (CA). Nodes authenticate each other by the certificates it signs.
 //!
 //! ```text
-//! CA/ca.pem      its certificate: every node has a copy
-//! CA/ca.key      its key: whoever has it makes nodes of the cluster, so it belongs on none of them
-//! OUT/ca.pem, node.pem, node.key       what one node needs
+//! CA/ca.pem      the CA certificate; every node has a copy
+//! CA/ca.key      the CA key; it can certify new nodes, so keep it off the nodes
+//! OUT/ca.pem, node.pem, node.key       the files that one node needs
 //! ```
 //!
-//! What always holds: every authority has a key of its own, none comes with the program; what exists is never overwritten; a node's
-//! certificate names the node, so that it can be renewed without a word to the others.
+//! Invariants:
+//!
+//! - Every CA has its own key. None ships with the program.
+//! - Existing files are never overwritten.
+//! - A node's certificate contains the node's name, so it can be renewed without informing the other nodes.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -26,59 +29,59 @@ const CA_KEY: &str = "ca.key";
 const NODE_CERT: &str = "node.pem";
 const NODE_KEY: &str = "node.key";
 
-/// An authority outlives the machines it signs for: a new one means new certificates everywhere.
+/// A CA should outlive its machines, because replacing it requires new certificates everywhere.
 const CA_LIFETIME: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
-/// By less than this: a new certificate is good at a node whose clock is behind.
+/// Allowed clock skew. Certificates are backdated by this much, so a node whose clock is behind accepts them.
 const CLOCKS_DIFFER: Duration = Duration::from_secs(24 * 3600);
 
-/// An authority that can sign.
+/// A CA with its signing key.
 pub struct ClusterCa {
     cert: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// The files of a node: what `cluster.tls` names.
+/// A node's certificate files, as configured in `cluster.tls`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeFiles {
     /// The authority's certificate.
     pub ca: PathBuf,
-    /// The node's.
+    /// The node's certificate.
     pub cert: PathBuf,
-    /// Its key.
+    /// The node's private key.
     pub key: PathBuf,
 }
 
-/// Why there is no certificate.
+/// A failure to create a CA or a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum CaError {
-    /// Something is there already.
+    /// An output file already exists.
     #[error("{path} exists already, and is never overwritten")]
     Exists {
-        /// What.
+        /// The file.
         path: PathBuf,
     },
-    /// The system refused.
+    /// An I/O operation failed.
     #[error("cannot {operation} {path}: {source}")]
     Io {
         /// "read" or "write".
         operation: &'static str,
-        /// Which file.
+        /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// A name or an address that no certificate can have, or a key that signs nothing.
+    /// A name or address is not valid in a certificate, or a key is unusable.
     #[error("{what}: {why}")]
     Unusable {
-        /// What it is.
+        /// The item that is unusable.
         what: String,
-        /// What is wrong with it.
+        /// The reason.
         why: String,
     },
 }
 
 impl ClusterCa {
-    /// Makes a new authority in a directory.
+    /// Creates a CA in a directory.
     pub fn create(dir: &Path, now: SystemTime) -> Result<ClusterCa, CaError> {
         let (cert_path, key_path) = (dir.join(CA_CERT), dir.join(CA_KEY));
         refuse_existing([&cert_path, &key_path])?;
@@ -91,15 +94,15 @@ impl ClusterCa {
         Ok(ClusterCa { cert, issuer: Issuer::new(authority(&key), key) })
     }
 
-    /// Opens the one of a directory.
+    /// Opens the CA in a directory.
     pub fn open(dir: &Path) -> Result<ClusterCa, CaError> {
         let (cert, key) = (read(&dir.join(CA_CERT))?, read(&dir.join(CA_KEY))?);
         let key = KeyPair::from_pem(&key).map_err(unusable(&dir.join(CA_KEY).display().to_string()))?;
         Ok(ClusterCa { cert, issuer: Issuer::new(authority(&key), key) })
     }
 
-    /// Makes key and certificate of a node in a directory. `hosts` are the names and addresses by which nodes that are not in the cluster
-    /// yet reach it.
+    /// Writes a node's key and certificate to `out`. `hosts` are the names and addresses at which nodes that have not
+    /// yet joined the cluster reach it.
     pub fn issue(
         &self,
         node: NodeId,
@@ -111,7 +114,7 @@ impl ClusterCa {
         self.issue_named(PeerTls::name_of(node), hosts, lifetime, now, out)
     }
 
-    /// The same of gateways without a core: cores take them, and no node takes them for one.
+    /// Like `issue`, for standalone gateways. Cores accept the certificate from a gateway, but never as a node's.
     pub fn issue_gateway(&self, lifetime: Duration, now: SystemTime, out: &Path) -> Result<NodeFiles, CaError> {
         self.issue_named(PeerTls::GATEWAY_NAME.into(), &[], lifetime, now, out)
     }
@@ -135,7 +138,7 @@ impl ClusterCa {
         valid(&mut params, now, lifetime);
         let key = KeyPair::generate().map_err(unusable("a new key"))?;
         let cert = params.signed_by(&key, &self.issuer).map_err(unusable("a new certificate"))?.pem();
-        // Key and certificate of the authority may be of different ones: seen here, not when the nodes do not find each other.
+        // The CA's key and certificate may not match. Detect that now, before the nodes fail to connect.
         let made = PeerTls::new(self.cert.as_bytes(), cert.as_bytes(), key.serialize_pem().as_bytes());
         let made = made.and_then(|tls| tls.check_own_name(&name));
         made.map_err(|error| CaError::Unusable { what: "the new certificate".into(), why: error.to_string() })?;
@@ -147,24 +150,24 @@ impl ClusterCa {
 }
 
 impl NodeFiles {
-    /// Where they lie in a directory.
+    /// The files' paths within `dir`.
     pub fn in_dir(dir: &Path) -> NodeFiles {
         NodeFiles { ca: dir.join(CA_CERT), cert: dir.join(NODE_CERT), key: dir.join(NODE_KEY) }
     }
 
-    /// Keys of the configuration, and their values.
+    /// The configuration keys and values that refer to these files.
     pub fn settings(&self) -> [(&'static str, &Path); 3] {
         [("cluster.tls.ca", &self.ca), ("cluster.tls.cert", &self.cert), ("cluster.tls.key", &self.key)]
     }
 }
 
-/// What the certificate of an authority says. Its name is made of its public key: to sign, the key alone is enough.
+/// The parameters of a CA certificate. Its name is derived from its public key, so the key alone is enough to sign.
 fn authority(key: &KeyPair) -> CertificateParams {
     let public = key.public_key_raw();
     let id: String = public[public.len() - 8..].iter().map(|byte| format!("{byte:02x}")).collect();
     let mut params = CertificateParams::default();
     params.distinguished_name = called(&format!("skein cluster {id}"));
-    // It signs nodes, never another authority.
+    // The CA signs only leaf certificates, never another CA.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params
@@ -176,7 +179,7 @@ fn called(name: &str) -> DistinguishedName {
     called
 }
 
-/// From now on for so long, and a little before.
+/// Sets the validity period to `lifetime` from now, with a backdated start to allow for clock skew.
 fn valid(params: &mut CertificateParams, now: SystemTime, lifetime: Duration) {
     let (epoch, now) = (date_time_ymd(1970, 1, 1), now.duration_since(UNIX_EPOCH).unwrap_or_default());
     params.not_before = epoch + now.saturating_sub(CLOCKS_DIFFER);

@@ -1,7 +1,7 @@
-//! The nodes of a cluster, as each of them keeps it beside `node.toml`.
+//! `cluster.toml`: the list of the cluster's nodes, which each node stores next to `node.toml`.
 //!
-//! What always holds: the file is the same on every node; it is there before the directory is a node's, so that no node of a cluster ever
-//! starts alone.
+//! Invariants: the file is identical on every node. It is written before the node's identity, so a cluster member never
+//! starts as a single node.
 
 use std::path::Path;
 
@@ -13,15 +13,15 @@ use crate::data_dir::{DataDir, DataDirError, Identity, io, owner_of_this_process
 
 const CLUSTER_FILE: &str = "cluster.toml";
 const FORMAT: u32 = 1;
-/// Nodes of a cluster whose shards have a replica on each.
+/// Maximum number of nodes. Every shard has a replica on each node.
 pub const NODES_MAX: usize = 9;
 
-/// Who is in a cluster, and how it was founded.
+/// A cluster's nodes and bootstrap parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterFile {
-    /// Its history, by which nodes know each other's cluster.
+    /// The history id, by which nodes check that they belong to the same cluster.
     pub cluster: HistoryId,
-    /// Shards it was founded with.
+    /// Number of shards at bootstrap.
     pub shards: u16,
     /// Its nodes.
     pub nodes: Vec<ClusterNode>,
@@ -36,14 +36,14 @@ pub(crate) struct Founding {
     pub(crate) level: Level,
 }
 
-/// `cluster.toml` as it is written.
+/// The on-disk form of `cluster.toml`.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Written {
     format: u32,
     cluster: String,
     shards: u16,
-    /// While it is being founded: nodes it begins with.
+    /// During bootstrap only: the initial number of nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     wanted: Option<u16>,
     /// While it is being founded: the level it begins at, if that is above 1.
@@ -61,7 +61,7 @@ struct WrittenNode {
 }
 
 impl ClusterFile {
-    /// A new cluster of nodes that are reached at these addresses, numbered from 1.
+    /// Describes a new cluster with nodes at these addresses, numbered from 1.
     pub fn plan(shards: u16, addresses: &[String]) -> ClusterFile {
         let node = |(number, address): (u64, &String)| ClusterNode {
             node: NodeId(number),
@@ -106,12 +106,12 @@ impl ClusterFile {
         }
     }
 
-    /// What a directory says; `None` if it is no directory of a cluster's node.
+    /// Reads the file in a data directory. Returns `None` if the directory does not belong to a cluster node.
     pub fn read(dir: &Path) -> Result<Option<ClusterFile>, DataDirError> {
         Ok(read(&dir.join(CLUSTER_FILE))?.map(|(file, _)| file))
     }
 
-    /// What a file says of a cluster that is being founded, and with how many nodes it begins.
+    /// Reads the file of a cluster that is being bootstrapped. Also returns the initial number of nodes.
     pub(crate) fn read_founding(path: &Path) -> Result<Option<(ClusterFile, Founding)>, DataDirError> {
         let wanted = |(file, wanted): (ClusterFile, Option<Founding>)| {
             Ok((file, wanted.ok_or_else(|| bad(path, "it does not say how many nodes are wanted"))?))
@@ -119,7 +119,7 @@ impl ClusterFile {
         read(path)?.map(wanted).transpose()
     }
 
-    /// What the node of this identity needs to find the others.
+    /// Returns the peer configuration for the node with this identity.
     pub fn peering(&self, identity: &Identity) -> Result<Peering, String> {
         let ours = self.nodes.iter().find(|one| one.node == identity.node);
         match ours {

@@ -21,7 +21,7 @@ use logstore::io::private;
 use sequencer::Level;
 use serde::{Deserialize, Serialize};
 
-/// The newest layout of a data directory this program knows.
+/// The newest data directory format that this program supports.
 pub const FORMAT: u32 = format_at(Level::NEWEST);
 /// That of a node alone at level 1, which earlier programs know.
 const FORMAT_ALONE: u32 = 1;
@@ -33,43 +33,43 @@ const fn format_at(level: Level) -> u32 {
 
 pub(crate) const LOCK_FILE: &str = "skein.lock";
 pub(crate) const NODE_FILE: &str = "node.toml";
-/// Both files are a few lines; more than this is not ours.
+/// Both files have only a few lines, so anything larger is not ours.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// A locked data directory. Dropping it gives the directory free.
+/// An exclusively locked data directory. Dropping it releases the lock.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
     lock: File,
 }
 
-/// A data directory that is only looked at, by as many as want to. Dropping it gives the directory free.
+/// A data directory under a shared lock, for reading. Dropping it releases the lock.
 #[derive(Debug)]
 pub struct HeldDataDir {
     identity: Identity,
     _lock: Option<File>,
 }
 
-/// Which node a data directory is.
+/// The identity of the node that owns a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The node.
     pub node: NodeId,
-    /// The cluster's history.
+    /// The cluster's history id.
     pub history: HistoryId,
-    /// Whether `--dev` made it: it holds accounts with published passwords.
+    /// Whether it was created by `--dev`, and so holds accounts with published passwords.
     pub dev: bool,
-    /// When it was made, for people.
+    /// Human-readable creation time.
     pub created: String,
-    /// The history of which this one was restored, if it was.
+    /// The history from which this one was restored, if any.
     pub restored_from: Option<HistoryId>,
-    /// Of a node of a cluster: by this the others tell it from another directory with its number.
+    /// Cluster members only: a key by which peers distinguish this directory from another with the same node id.
     pub key: Option<u128>,
     /// The format level: a build that knows only lower ones refuses the directory.
     pub level: Level,
 }
 
-/// Who holds a data directory, as its lock file says.
+/// The process that holds a data directory, as recorded in its lock file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owner {
     /// Process id.
@@ -80,17 +80,17 @@ pub struct Owner {
     pub started: String,
 }
 
-/// Why a data directory cannot be used.
+/// The reason a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
-    /// The system refused.
+    /// An I/O operation failed.
     #[error("cannot {operation} {path}: {source}")]
     Io {
         /// "create", "write", ...
         operation: &'static str,
-        /// Which file or directory.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: std::io::Error,
     },
     /// Another node holds it.
@@ -98,48 +98,48 @@ pub enum DataDirError {
     InUse {
         /// The directory.
         path: PathBuf,
-        /// Who, if the lock file could be read.
+        /// The owner, if the lock file could be read.
         owner: Option<Owner>,
     },
-    /// A later program made it.
+    /// It was created by a newer version.
     #[error(
         "data directory {path} has format {found} (its {NODE_FILE} says so), and this program knows formats up to {FORMAT}"
     )]
     NewerFormat {
         /// The directory.
         path: PathBuf,
-        /// What `node.toml` says.
+        /// The format given in `node.toml`.
         found: u32,
     },
-    /// `node.toml` is not what it should be.
+    /// `node.toml` is invalid.
     #[error("{path} is not a node's identity: {why}")]
     BadIdentity {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The reason.
         why: String,
     },
-    /// There is no node's data.
+    /// The directory holds no node's data.
     #[error("{path} is no node's data directory: it has no {NODE_FILE}")]
     NotANodes {
         /// The directory.
         path: PathBuf,
     },
-    /// It was to be empty.
+    /// The directory had to be empty, but is not.
     #[error("{path} is not empty: it holds {found}")]
     NotEmpty {
         /// The directory.
         path: PathBuf,
-        /// Something in it.
+        /// One of its entries.
         found: String,
     },
-    /// Somebody was making it a node's, and has not come to the end.
+    /// An import or restore into the directory did not finish.
     #[error("{path} was being laid out by an import or a restore that was interrupted")]
     Unfinished {
         /// The directory.
         path: PathBuf,
     },
-    /// There is data, but nothing that says whose.
+    /// The directory has data but no identity file.
     #[error("data directory {path} has a journal but no {NODE_FILE}")]
     NoIdentity {
         /// The directory.
@@ -153,7 +153,7 @@ impl Owner {
     }
 }
 
-/// `node.toml` as it is written.
+/// The on-disk form of `node.toml`.
 #[derive(Serialize, Deserialize)]
 struct NodeFile {
     format: u32,
@@ -170,7 +170,7 @@ struct NodeFile {
 }
 
 impl HeldDataDir {
-    /// Holds a node's directory, so that no node starts in it. Nothing in it is changed.
+    /// Takes a shared lock on a node's directory, so that no node can start in it. Changes nothing.
     pub fn hold(path: &Path) -> Result<HeldDataDir, DataDirError> {
         let lock = share_lock(path)?;
         let identity = known_identity(path)?.ok_or_else(|| DataDirError::NotANodes { path: path.into() })?;
@@ -203,13 +203,13 @@ impl DataDir {
         Ok(dir)
     }
 
-    /// Says in the lock file who holds it.
+    /// Records the owner in the lock file.
     pub fn set_owner(&mut self, owner: &Owner) -> Result<(), DataDirError> {
         let text = toml::to_string(owner).expect("an Owner is plain data");
         self.rewrite_lock(text.as_bytes()).map_err(io("write", &self.path.join(LOCK_FILE)))
     }
 
-    /// The node this directory is, made on first use.
+    /// Returns the node's identity, creating it on first use.
     pub fn identity(&self, dev: bool, now: &str) -> Result<Identity, DataDirError> {
         match self.known_identity()? {
             Some(identity) => Ok(identity),
@@ -217,7 +217,7 @@ impl DataDir {
         }
     }
 
-    /// The node this directory is, if it is one already.
+    /// Returns the node's identity, if the directory has one.
     pub fn known_identity(&self) -> Result<Option<Identity>, DataDirError> {
         known_identity(&self.path)
     }
@@ -241,7 +241,7 @@ impl DataDir {
         if self.path.join("journal").exists() {
             return Err(DataDirError::NoIdentity { path: self.path.clone() });
         }
-        // The first node of a cluster is 1; the history is new, so a random number nobody else has.
+        // The first node of a cluster has id 1. The history is new, so it gets a unique random id.
         let history = crate::new_data_dir::new_history();
         let identity = Identity {
             node: NodeId(1),
@@ -256,7 +256,7 @@ impl DataDir {
         Ok(identity)
     }
 
-    /// Makes the directory this node's.
+    /// Writes the node's identity to the directory.
     pub(crate) fn write_identity(&self, identity: &Identity) -> Result<(), DataDirError> {
         write_identity(&self.path, identity)
     }
@@ -283,7 +283,7 @@ pub(crate) fn write_identity(dir: &Path, identity: &Identity) -> Result<(), Data
     write_synced(&path, text.as_bytes()).map_err(io("write", &path))
 }
 
-/// The node that a directory is, if it is one.
+/// Reads a directory's identity, if it has one.
 fn known_identity(dir: &Path) -> Result<Option<Identity>, DataDirError> {
     let path = dir.join(NODE_FILE);
     match File::open(&path) {
@@ -296,7 +296,7 @@ fn known_identity(dir: &Path) -> Result<Option<Identity>, DataDirError> {
 fn read_identity(dir: &Path, path: &Path, file: &File) -> Result<Identity, DataDirError> {
     let bad = |why: String| DataDirError::BadIdentity { path: path.into(), why };
     let table: toml::Table = read_toml(file).map_err(|error| bad(error.to_string()))?;
-    // The version comes first: the rest of a newer file may mean anything.
+    // Check the version first, because the rest of a newer file could mean anything.
     let format = table.get("format").and_then(toml::Value::as_integer).ok_or_else(|| bad("no format".into()))?;
     let format = u32::try_from(format).map_err(|_| bad(format!("format {format}")))?;
     if format > FORMAT {
@@ -318,7 +318,8 @@ fn read_identity(dir: &Path, path: &Path, file: &File) -> Result<Identity, DataD
     Ok(Identity { node, history, dev: file.dev, created: file.created, restored_from, key, level })
 }
 
-/// Locks a directory's lock file together with others who look; `None` if there is none, so that no node has ever run there.
+/// Takes a shared lock on a directory's lock file. Returns `None` if there is no such file, meaning no node has ever
+/// run there.
 fn share_lock(dir: &Path) -> Result<Option<File>, DataDirError> {
     let path = dir.join(LOCK_FILE);
     let lock = match File::open(&path) {
@@ -341,7 +342,7 @@ fn read_toml<T: serde::de::DeserializeOwned>(file: &File) -> std::io::Result<T> 
     toml::from_str(&text).map_err(|error| std::io::Error::other(error.message().to_owned()))
 }
 
-/// Writes a file that has its name only once it is whole, and keeps it after a loss of power.
+/// Writes a file atomically and durably: it appears under its name only when complete, and survives power loss.
 pub(crate) fn write_synced(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
     let mut draft = path.as_os_str().to_owned();
     draft.push(".new");
@@ -354,7 +355,7 @@ pub(crate) fn write_synced(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// An owner's first words, before its port is known.
+/// The initial owner record for this process, written before its port is known.
 pub fn owner_of_this_process(listen: SocketAddr, now: &str) -> Owner {
     Owner { pid: std::process::id(), listen: listen.to_string(), started: now.into() }
 }

@@ -1,7 +1,9 @@
-//! What the cluster knows of a gateway that is a process of its own: the core that it follows has every node know it.
+//! Cluster metadata about standalone gateways. The core that a gateway follows publishes its status to all nodes.
 //!
-//! What always holds: each telling is an entry of the log, so what has hardly changed is told once a minute and no sooner; a gateway of
-//! which nothing was told for [`GONE_AFTER_MS`] is gone, whoever was to take back what was said of it.
+//! Invariants:
+//!
+//! - Each update is a log entry, so a status that has barely changed is published only once a minute.
+//! - A gateway with no update for [`GONE_AFTER_MS`] counts as gone, even if its entry was never withdrawn.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -16,27 +18,27 @@ use tokio::sync::watch;
 use crate::core::LocalCore;
 use crate::wire::proto;
 
-/// Of the names under which gateways are known.
+/// Key prefix of gateways in the cluster metadata.
 const PREFIX: &str = "gateway/";
-/// What has not changed is told again after so long.
+/// An unchanged status is published again after this long.
 const TELL_AGAIN_MS: u64 = 60_000;
-/// Three tellings that have not come.
+/// Three missed updates.
 const GONE_AFTER_MS: u64 = 3 * TELL_AGAIN_MS;
-/// A gateway that leaves one core has come to another by then, which tells of it.
+/// Delay before withdrawing an entry. By then, a gateway that left one core has reached another, which publishes it.
 const TAKE_BACK_AFTER: Duration = Duration::from_secs(1);
-/// Fewer messages a second are no load that anybody has to know of.
+/// Message rates below this are too low for their changes to matter.
 const MESSAGES_MIN: u64 = 100;
 
-/// What a gateway says of itself.
+/// The status that a gateway reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Heard {
-    /// Where clients connect.
+    /// The address that clients connect to.
     pub(crate) address: SocketAddr,
-    /// Of the program.
+    /// The software version.
     pub(crate) version: String,
-    /// Of clients.
+    /// Number of client connections.
     pub(crate) connections: u64,
-    /// Taken from clients and given to them.
+    /// Rate of messages received from and delivered to clients.
     pub(crate) messages_per_second: u64,
     /// The highest format level that its build knows.
     pub(crate) known_level: Level,
@@ -69,7 +71,7 @@ fn follows(heard: &watch::Receiver<Option<Heard>>) -> bool {
     heard.has_changed().is_ok()
 }
 
-/// What is said of it in the cluster, under the address where clients connect.
+/// A gateway's entry in the cluster metadata, keyed by its client address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Known {
     version: String,
@@ -77,12 +79,12 @@ struct Known {
     node: u64,
     connections: u64,
     messages_per_second: u64,
-    /// When, by the cluster's clock.
+    /// Publication time, by the cluster's clock.
     told_ms: u64,
 }
 
 impl Known {
-    /// Whether it is worth an entry of the log where `before` was told.
+    /// Whether this differs enough from `before` to be worth a log entry.
     fn is_news_after(&self, before: &Known) -> bool {
         let is_other = (&self.version, self.node) != (&before.version, before.node);
         is_other
@@ -96,7 +98,7 @@ impl Known {
     }
 }
 
-/// By more than a quarter.
+/// Whether a value changed by more than a quarter.
 fn is_noticeable(now: u64, before: u64) -> bool {
     now.abs_diff(before) > now.max(before) / 4
 }
@@ -109,7 +111,7 @@ fn read(text: &str) -> Option<Known> {
     serde_json::from_str(text).ok()
 }
 
-/// Everything said of gateways, with their addresses.
+/// All published gateway entries, with their addresses.
 fn told(sequencer: &Sequencer) -> Vec<(String, Known)> {
     let facts = sequencer.facts();
     let gateways = facts.iter().filter_map(|(name, text)| Some((name.strip_prefix(PREFIX)?.to_owned(), read(text)?)));
@@ -131,7 +133,7 @@ pub(crate) fn report(sequencer: &Sequencer, now: TimeMs, nodes: &[proto::NodeRep
     there.map(report).collect()
 }
 
-/// Has every node know a gateway as long as something may be heard of it, then takes that back.
+/// Publishes a gateway's status while it keeps reporting, then withdraws it.
 pub(crate) async fn make_known(core: Weak<LocalCore>, mut heard: watch::Receiver<Option<Heard>>) {
     if let Some(core) = core.upgrade() {
         core.followers.add(heard.clone());
@@ -166,7 +168,7 @@ async fn tell(core: &Arc<LocalCore>, heard: Heard) {
     }
 }
 
-/// Who followed a core that died with it, or together with it.
+/// Removes expired entries, left by gateways whose core died before it could withdraw them.
 async fn take_back_who_is_gone(core: &LocalCore) {
     let now = core.now();
     for (address, _) in told(core.sequencer()).into_iter().filter(|(_, known)| known.is_gone(now)) {
@@ -174,7 +176,7 @@ async fn take_back_who_is_gone(core: &LocalCore) {
     }
 }
 
-/// What fails is tried again with what is heard next.
+/// Writes an entry. A failed write is retried with the next status report.
 async fn put(core: &LocalCore, name: &str, value: Option<&str>) {
     if let Err(error) = core.sequencer().tell(name, value).await {
         tracing::info!(%error, name, "what is known of a gateway cannot be told to the others yet");

@@ -1,6 +1,7 @@
-//! Meets the world: sockets, TLS, framing, authentication, sessions, limits, HTTP.
+//! Skein's access layer: sockets, TLS, framing, authentication, sessions, limits and HTTP. Also contains node
+//! composition and the client library.
 //!
-//! It holds no business rule.
+//! It holds no business rules.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 

@@ -1,8 +1,10 @@
-//! A data directory in the making: what an import or a restore lays out, and no node starts on before it is whole.
+//! A data directory being built by an import or a restore. No node starts on it until it is complete.
 //!
-//! What always holds: only a directory that is empty, or in which an earlier attempt was interrupted, is taken; it is locked as by
-//! a node meanwhile. From the first moment on a file says that it is not complete, and a node refuses it; its identity
-//! comes last, when everything else is synced.
+//! Invariants:
+//!
+//! - Only an empty directory, or one left by an interrupted attempt, is accepted. It is locked as a node would lock it.
+//! - A marker file flags it as incomplete from the start, and a node refuses to use it.
+//! - Its identity is written last, after everything else is synced.
 
 use std::fs::File;
 use std::io;
@@ -13,21 +15,21 @@ use sequencer::{Level, sealed_level};
 
 use crate::data_dir::{DataDir, DataDirError, Identity, NODE_FILE, Owner, io, write_synced};
 
-/// Says that what lies beside it is not complete.
+/// The marker file of an incomplete directory.
 pub(crate) const MARK: &str = "skein.unfinished";
 const MARK_TEXT: &str =
     "An import or a restore into this directory was interrupted: run it again, or remove the directory.\n";
-/// What an attempt makes.
+/// The subdirectories that an attempt creates.
 const MADE: [&str; 3] = ["journal", "segments", "store"];
 
-/// A data directory that is being laid out.
+/// A data directory under construction.
 #[derive(Debug)]
 pub struct NewDataDir {
     dir: DataDir,
 }
 
 impl NewDataDir {
-    /// Takes a directory, made if need be; what an interrupted attempt has left is removed.
+    /// Locks a directory, creating it if necessary, and removes the remains of an interrupted attempt.
     pub fn begin(path: &Path, owner: &Owner) -> Result<NewDataDir, DataDirError> {
         let names = |path: &Path| -> io::Result<Vec<String>> {
             match std::fs::read_dir(path) {
@@ -35,7 +37,7 @@ impl NewDataDir {
                 entries => entries?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect(),
             }
         };
-        // Looked at before it is touched: somebody's directory gets no lock file.
+        // Check before touching it, so that an unrelated directory gets no lock file.
         let found = names(path).map_err(io("list", path))?;
         let is_ours = found.iter().any(|name| name == MARK) && !found.iter().any(|name| name == NODE_FILE);
         if !is_ours && found.iter().any(|name| name != crate::data_dir::LOCK_FILE) {
@@ -75,10 +77,10 @@ impl NewDataDir {
         self.finish_as(identity)
     }
 
-    /// The same, of an identity that the content names already.
+    /// Like `finish`, with an identity that the contents already refer to.
     pub fn finish_as(self, identity: Identity) -> Result<Identity, DataDirError> {
         self.dir.write_identity(&identity)?;
-        // With an identity the mark says nothing any more.
+        // The marker has no meaning once the identity exists.
         let mark = self.mark();
         std::fs::remove_file(&mark).map_err(io("remove", &mark))?;
         Ok(identity)
@@ -89,7 +91,7 @@ impl NewDataDir {
     }
 }
 
-/// A history nobody else has.
+/// Generates a unique history id.
 pub fn new_history() -> HistoryId {
     HistoryId(uuid::Uuid::now_v7().as_u128())
 }

@@ -1,8 +1,13 @@
-//! The only place where all parts meet.
+//! Node composition: the only place where all components are wired together.
 //!
-//! Start: lock → identity → keys → ports → journal → shards → services → tails → gateway; drain: the other way round.
-//! What always holds: nothing is read or written before the data directory is locked, no client is accepted before every
-//! acknowledged message is back, and the lock is given up last.
+//! Startup order: lock → identity → keys → ports → journal → shards → services → tails → gateway. A drain runs in
+//! reverse.
+//!
+//! Invariants:
+//!
+//! - Nothing is read or written until the data directory is locked.
+//! - No client is accepted until every acknowledged message has been recovered.
+//! - The lock is released last.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -68,7 +73,7 @@ use providers::open_issuers;
 use status::StatusSource;
 use webhooks::Receivers;
 
-/// What the process exits with when a write or sync failed: nothing that is in memory can be trusted to be on disk.
+/// The exit code after a failed write or sync. Nothing in memory can then be assumed to be on disk.
 pub const EXIT_DISK_FAILED: i32 = 70;
 
 /// A running node.
@@ -79,21 +84,21 @@ pub struct Node {
     http_addr: SocketAddr,
     parts: Arc<Parts>,
     front: Front,
-    /// Of a process with the role of a gateway.
+    /// The accept loop, if the process has the gateway role.
     accepting: Option<JoinHandle<()>>,
-    // Last: fields are dropped in order, and the lock is given up when everything else is gone.
+    // Declared last: fields are dropped in order, and the lock must outlive everything else.
     lock: Held,
 }
 
 /// How a node holds its data directory.
 enum Held {
-    /// Nobody else may look.
+    /// An exclusive lock.
     Alone(DataDir),
-    /// Nothing is changed: others may look, too.
+    /// A shared lock, for read-only use.
     Shared(#[expect(dead_code, reason = "held until it is dropped")] HeldDataDir),
 }
 
-/// A node that only lacks its shards.
+/// A node that is set up except for its shards.
 struct Ready {
     config: Config,
     identity: Identity,
@@ -101,27 +106,27 @@ struct Ready {
     lock: Held,
     tokens: Arc<NodeTokens>,
     tls: Option<Arc<tokio_rustls::rustls::ServerConfig>>,
-    /// Of a process with the role of a gateway.
+    /// Set if the process has the gateway role.
     client_port: Option<Port>,
-    /// Where gateways of their own connect, if any may.
+    /// The port for standalone gateways, if enabled.
     gateways_port: Option<Port>,
     client_addr: SocketAddr,
     http_addr: SocketAddr,
     status: Arc<StatusSource>,
     front: Front,
     clock: Arc<dyn Clock>,
-    /// The others, if there are any.
+    /// Set if the node belongs to a cluster.
     among: Option<Among>,
 }
 
-/// A node of a cluster.
+/// A node's cluster membership.
 struct Among {
     file: ClusterFile,
-    /// Where the others reach it.
+    /// The port for other nodes.
     port: Port,
 }
 
-/// What stores and delivers.
+/// The storage and delivery components.
 struct Parts {
     journal: Journal,
     /// What this node has written to its data files since it started.
@@ -130,11 +135,11 @@ struct Parts {
     services: Arc<Services>,
     tails: Arc<Tails>,
     gateway: Arc<Gateway>,
-    /// Those of other processes.
+    /// The server for standalone gateways.
     gateways: Option<Gateways>,
 }
 
-/// The HTTP port, up from the beginning so that a node that is replaying its journal can be told from a dead one.
+/// The HTTP port. It starts early, so that a node replaying its journal can be distinguished from a dead one.
 struct Front {
     readiness: Arc<Readiness>,
     calls: Arc<Calls>,
@@ -165,13 +170,13 @@ impl Node {
         let config = plan.effective();
         let now = humantime::format_rfc3339_seconds(std::time::SystemTime::now()).to_string();
         let lock = DataDir::lock(&config.data_dir, &owner_of_this_process(config.listen, &now))?;
-        // Nothing is made for a node that will not start: mode and keys come before a new identity.
+        // Check mode and keys before creating an identity, so that nothing is created for a node that will not start.
         match lock.known_identity()? {
             Some(identity) => refuse_other_mode(&config, &identity)?,
             None => space::require_room_for_a_new_node(&config)?,
         }
         checks::warn_if_exposed(&config);
-        // A wrong key is told now, not when somebody's phone is to be woken.
+        // Report a bad key now, not when the first push notification is due.
         drop((open_providers(&config)?, open_issuers(&config, Arc::new(SystemClock))?));
         let (tokens, peer_tls) = (keys::open(&config)?, crate::tls::peer_tls(&config.cluster.tls)?);
         let cluster = founding::cluster_of(&config, &lock, peer_tls.as_ref(), &now).await?;
@@ -216,47 +221,48 @@ impl Node {
         ready.serve(journal, written, sequencer).await
     }
 
-    /// The address clients connect to; of a core without a gateway the one where gateways do.
+    /// The address that clients connect to. For a core without the gateway role, the address that gateways connect to.
     pub fn client_addr(&self) -> SocketAddr {
         self.client_addr
     }
 
-    /// Where gateways of their own connect, if any may.
+    /// The address for standalone gateways, if enabled.
     pub fn gateways_addr(&self) -> Option<SocketAddr> {
         self.parts.gateways.as_ref().and_then(Gateways::address)
     }
 
-    /// The address of health and metrics.
+    /// The address of the HTTP port, for health checks and metrics.
     pub fn http_addr(&self) -> SocketAddr {
         self.http_addr
     }
 
-    /// Where everything the node keeps lies.
+    /// The node's data directory.
     pub fn data_dir(&self) -> &Path {
         &self.config.data_dir
     }
 
-    /// The key of administrators.
+    /// The path of the admin key.
     pub fn admin_key_file(&self) -> PathBuf {
         self.config.admin_key_file()
     }
 
-    /// Which node this is.
+    /// The cluster's history id.
     pub fn history(&self) -> logstore::id::HistoryId {
         self.identity.history
     }
 
-    /// What users and administrators can ask for, without a connection in between.
+    /// The services, for making user and admin requests without a connection.
     pub fn services(&self) -> &Arc<Services> {
         &self.parts.services
     }
 
-    /// The shards, for whoever looks at them from inside.
+    /// The shards, for in-process inspection.
     pub fn sequencer(&self) -> &Arc<Sequencer> {
         &self.parts.sequencer
     }
 
-    /// Tells clients to go, finishes what is in flight, stops. Everything acknowledged is synced already.
+    /// Shuts down gracefully: tells clients to reconnect elsewhere, finishes requests in flight, and stops. Everything
+    /// acknowledged is already synced.
     pub async fn drain(self) {
         let Node { config, parts, front, accepting, lock, .. } = self;
         front.readiness.drain();
@@ -323,7 +329,7 @@ impl Ready {
         })
     }
 
-    /// Puts everything above the shards and accepts clients.
+    /// Builds the layers above the shards and starts accepting clients.
     async fn serve(
         self,
         journal: Journal,
@@ -362,7 +368,7 @@ impl Ready {
         status.running(&parts);
         let shards = Arc::downgrade(&parts.sequencer);
         front.readiness.explain_by(move || shards.upgrade()?.waiting_for());
-        // One node of a cluster is enough.
+        // Only one node of a cluster needs to seed.
         if config.dev && !parts.sequencer.is_read_only() && identity.node == NodeId(1) {
             seed::seed(&parts.services).await.map_err(error::from_seed)?;
         }
@@ -375,10 +381,10 @@ impl Ready {
         Ok(Node { config, identity, client_addr, http_addr, parts, front, accepting, lock })
     }
 
-    /// What answers above the shards. Whatever is done there without being asked begins here.
+    /// Builds the local core on top of the shards, and starts its background tasks.
     fn core(&self, sequencer: &Arc<Sequencer>) -> Result<Arc<LocalCore>, StartError> {
         let (config, node, http_addr) = (&self.config, self.identity.node, self.http_addr);
-        // Of the cluster, not of this machine: clients are told it.
+        // Use the cluster's clock, not this machine's, because its time is sent to clients.
         let clock = sequencer.clock();
         let limits = Arc::new(config.limits.clone());
         let services = Arc::new(Services::new(sequencer.clone(), limits.clone()));
@@ -418,7 +424,7 @@ impl Ready {
     }
 }
 
-/// Has devices woken that are not connected when something comes for them.
+/// Starts push notifications for devices that are not connected.
 fn wake_devices(config: &Config, core: &Arc<LocalCore>) -> Result<(), StartError> {
     let (providers, there) = (providers::providers(config)?, Arc::new(OnAllNodes(Arc::downgrade(core))));
     let (services, limits) = (core.services.clone(), core.limits.clone());
@@ -428,7 +434,7 @@ fn wake_devices(config: &Config, core: &Arc<LocalCore>) -> Result<(), StartError
 }
 
 impl Front {
-    /// Answers `/healthz` at once, `/readyz` with 503 until there are shards to ask.
+    /// Starts the HTTP port. `/healthz` succeeds immediately, and `/readyz` returns 503 until the shards are open.
     fn open(listener: TcpListener, status: Arc<dyn Fn(StatusQuery) -> StatusPage + Send + Sync>) -> Front {
         let (readiness, stop, metrics) =
             (Arc::new(Readiness::starting()), CancellationToken::new(), http::metrics::install());
@@ -495,7 +501,7 @@ fn sequencer_options(config: &Config, identity: &Identity) -> SequencerOptions {
     }
 }
 
-/// The configuration's part, and what only a running process has: chance, and threads for files to be prepared on.
+/// The configured journal options, plus a random salt and the threads on which files are prepared.
 fn journal_options(config: &Config) -> JournalOptions {
     let runtime = tokio::runtime::Handle::current();
     JournalOptions {
@@ -518,7 +524,8 @@ async fn open_journal(config: &Config, written: Arc<Written>) -> Result<Journal,
     opened.map_err(|error| error::from_logstore(error, &config.data_dir))
 }
 
-/// A failed sync is final: what the kernel has dropped cannot be synced again, so no later success would mean anything.
+/// Exits the process after a failed write or sync. Data that the kernel has dropped cannot be synced again, so a later
+/// success would prove nothing.
 fn stop_process(error: &logstore::Error) {
     tracing::error!(%error, "the disk failed a write or sync; this node stops now, nothing unacknowledged is claimed");
     eprintln!("skein: the disk failed a write or sync ({error}); stopped; check the disk, then start again");

@@ -1,6 +1,6 @@
-//! TLS 1.3 for the client port, by rustls with ring; and the files of TLS between nodes.
+//! TLS 1.3 for the client port, using rustls with ring. Also loads the certificates for TLS between nodes.
 //!
-//! What always holds: no older version is spoken, and no early data is accepted (it can be replayed).
+//! Invariants: older TLS versions are rejected. Early data is rejected, because it can be replayed.
 
 mod tickets;
 
@@ -15,7 +15,7 @@ use sequencer::PeerTls;
 use self::tickets::Tickets;
 use crate::config::ClusterTlsConfig;
 
-/// Why there is no TLS.
+/// A failure to load the TLS configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// The file cannot be read, or is not PEM of the right kind.
@@ -25,17 +25,17 @@ pub enum TlsError {
         what: &'static str,
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The reason.
         why: String,
     },
-    /// Certificate and key do not go together.
+    /// The certificate and key do not match.
     #[error("certificate {cert} and key {key} cannot be used: {why}")]
     Unusable {
         /// The certificate's file.
         cert: PathBuf,
         /// The key's file.
         key: PathBuf,
-        /// What is wrong.
+        /// The reason.
         why: String,
     },
 }
@@ -54,7 +54,7 @@ pub fn server_config(cert: &Path, key: &Path) -> Result<Arc<ServerConfig>, TlsEr
     Ok(Arc::new(config))
 }
 
-/// Both sides of TLS between nodes, if they speak it.
+/// Loads the client and server configuration for TLS between nodes, if it is enabled.
 pub fn peer_tls(config: &ClusterTlsConfig) -> Result<Option<PeerTls>, TlsError> {
     if config.ca.as_os_str().is_empty() {
         return Ok(None);

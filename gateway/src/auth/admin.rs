@@ -1,4 +1,4 @@
-//! The admin key in the hands of its holder: signs short-lived tokens.
+//! Client-side use of the admin key to sign short-lived tokens.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use super::ring::{Signer, TokenSubject};
 /// Long enough for a command, short enough to be worthless when found in a log.
 const TOKEN_LIFETIME_MS: u64 = 10 * 60 * 1000;
 
-/// Makes admin tokens.
+/// Signs admin tokens.
 pub struct AdminKey {
     signer: Signer,
 }
@@ -22,7 +22,7 @@ impl AdminKey {
         Ok(AdminKey { signer: Signer::new(&KeyFile::load(path)?)? })
     }
 
-    /// A token of role admin, good for ten minutes from `now`.
+    /// Signs a token with the admin role, valid for ten minutes from `now`.
     pub fn token(&self, now: TimeMs) -> String {
         let subject = TokenSubject { sub: "admin".into(), name: "admin".into(), ..TokenSubject::default() };
         self.signer.sign(Purpose::Admin, subject, now, TimeMs(now.0 + TOKEN_LIFETIME_MS))

@@ -1,22 +1,23 @@
-//! Who may make an account.
+//! Registration policy: decides who may create an account.
 
 use fanout::{Code, Fault};
 
 use crate::config::{AuthConfig, Registration};
 
-/// What the configuration says of strangers.
+/// The configured registration mode and invite codes.
 pub(crate) struct Admission {
     registration: Registration,
     invite_codes: Vec<String>,
 }
 
 impl Admission {
-    /// As configured.
+    /// Reads the policy from the configuration.
     pub(crate) fn new(config: &AuthConfig) -> Admission {
         Admission { registration: config.registration, invite_codes: config.invite_codes.clone() }
     }
 
-    /// Whether users may make bots. A bot is an account: where not everybody gets one, nobody gets another name by it, or round a block.
+    /// Checks that users may create bots. A bot is an account, so unless registration is open, users must not be able
+    /// to use one to get another name or evade a block.
     pub(crate) fn check_bot(&self) -> Result<(), Fault> {
         match self.registration {
             Registration::Open => Ok(()),
@@ -24,7 +25,7 @@ impl Admission {
         }
     }
 
-    /// Whether somebody may register who gives this code, or none.
+    /// Checks that registration is allowed with this invite code, which may be empty.
     pub(crate) fn check(&self, invite: &str) -> Result<(), Fault> {
         match self.registration {
             Registration::Open => Ok(()),
@@ -37,7 +38,7 @@ impl Admission {
     }
 }
 
-/// Takes as long wherever they differ, so that a code is not guessed piece by piece.
+/// Compares in constant time, so that a code cannot be guessed byte by byte.
 fn is_same(code: &str, given: &str) -> bool {
     let differ = code.bytes().zip(given.bytes()).fold(0, |differ, (one, other)| differ | (one ^ other));
     !code.is_empty() && code.len() == given.len() && differ == 0

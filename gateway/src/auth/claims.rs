@@ -1,20 +1,20 @@
-//! What tokens say.
+//! JWT claims and token types.
 
 use serde::{Deserialize, Serialize};
 
-/// Who makes tokens.
+/// The `iss` claim of every token.
 pub const ISSUER: &str = "skein";
-/// For whom.
+/// The `aud` claim of every token.
 pub const AUDIENCE: &str = "skein-client";
 
-/// What a token is for. Its `typ` header says it, so that one can never stand in for another.
+/// A token's type. It is stated in the `typ` header, so that one type can never be used as another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// Acts for a user.
+    /// Authenticates a user.
     Access,
-    /// Is exchanged for the next pair of tokens.
+    /// Can be exchanged for the next pair of tokens.
     Refresh,
-    /// Acts for an administrator; signed with the admin key.
+    /// Authenticates an administrator. Signed with the admin key.
     Admin,
 }
 
@@ -29,7 +29,7 @@ impl Purpose {
     }
 }
 
-/// The claims of every token. All but `nbf` and those of one purpose are required.
+/// A token's claims. All are required except `nbf` and those specific to one type of token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenClaims {
     /// [`ISSUER`].
@@ -38,28 +38,28 @@ pub struct TokenClaims {
     pub aud: String,
     /// The user's id in decimal; "admin" for administrators.
     pub sub: String,
-    /// Unix seconds from which it is no longer good.
+    /// Expiry time, in Unix seconds.
     pub exp: u64,
-    /// Unix seconds at which it was made.
+    /// Issue time, in Unix seconds.
     pub iat: u64,
-    /// Unix seconds before which it is not good yet.
+    /// Start of validity, in Unix seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nbf: Option<u64>,
-    /// Names the token once.
+    /// Unique token id.
     pub jti: String,
     /// The account's name.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// The session, or the number of a bot's key, in decimal; a minted token has none.
+    /// The session id or the bot key's number, in decimal. Absent from minted tokens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<String>,
-    /// Minted: how often everybody had been signed out of the account; left out: never.
+    /// Minted tokens only: how many times the account had been signed out everywhere. Absent means never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sign_outs: Option<u64>,
-    /// A bot's: what its key is good for, with spaces between.
+    /// Bot tokens only: the key's scopes, separated by spaces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<String>,
-    /// Refresh: the secret, base64.
+    /// Refresh tokens only: the secret, in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
 }

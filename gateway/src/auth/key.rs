@@ -1,4 +1,4 @@
-//! Keys on disk: Ed25519, PKCS#8 PEM, one a file, readable by their owner only.
+//! Key files: one Ed25519 key per file, in PKCS#8 PEM, readable only by the owner.
 //!
 //! ```text
 //! # skein dev key: made by --dev, refused without it        (only on keys that --dev made)
@@ -7,8 +7,8 @@
 //! -----END PRIVATE KEY-----
 //! ```
 //!
-//! What always holds: no key is shipped with the program; a key is written whole and synced before
-//! its name exists; an existing file is never overwritten.
+//! Invariants: no key ships with the program. A key is fully written and synced before it appears under its file name.
+//! An existing file is never overwritten.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -20,12 +20,12 @@ use ed25519_dalek::pkcs8::spki::der::pem::LineEnding;
 use ed25519_dalek::pkcs8::{DecodePrivateKey, EncodePrivateKey};
 use ring::hmac;
 
-/// The first line of a key that `--dev` made.
+/// The first line of a key file created by `--dev`.
 const DEV_MARK: &str = "# skein dev key: made by --dev, refused without it";
 /// A PEM file of one Ed25519 key has about 120 bytes; this leaves room for comments.
 const FILE_BYTES_MAX: u64 = 16 << 10;
 
-/// A signing key with where it came from.
+/// A signing key and the file it came from.
 #[derive(Clone)]
 pub struct KeyFile {
     pub(super) key: SigningKey,
@@ -33,26 +33,26 @@ pub struct KeyFile {
     dev: bool,
 }
 
-/// Why there is no key.
+/// A failure to load or create a key.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
-    /// There is no such file.
+    /// The file does not exist.
     #[error("there is no key file {path}")]
     Missing {
-        /// Where it was looked for.
+        /// The expected path.
         path: PathBuf,
     },
-    /// The system refused.
+    /// An I/O operation failed.
     #[error("cannot {operation} key file {path}: {source}")]
     Io {
         /// "read", "write", ...
         operation: &'static str,
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// Others than the owner can read it.
+    /// Users other than the owner have access to the file.
     #[error("key file {path} can be read by others than its owner (mode {mode:o})")]
     Exposed {
         /// The file.
@@ -60,7 +60,7 @@ pub enum KeyError {
         /// Its permission bits.
         mode: u32,
     },
-    /// It holds something else.
+    /// The file does not contain a valid key.
     #[error("key file {path} is not an Ed25519 private key in PKCS#8 PEM")]
     NotAKey {
         /// The file.
@@ -69,7 +69,7 @@ pub enum KeyError {
 }
 
 impl KeyFile {
-    /// Makes a new key; the file must not exist. `dev` marks it as good for `--dev` only.
+    /// Generates a key. The file must not exist. `dev` marks the key as usable only with `--dev`.
     pub fn create(path: &Path, dev: bool) -> Result<KeyFile, KeyError> {
         use rand::TryRng;
         let mut secret = [0; 32];
@@ -99,7 +99,7 @@ impl KeyFile {
         Ok(KeyFile { key, path: path.into(), dev: comments.contains(&DEV_MARK) })
     }
 
-    /// Reads the key, or makes it if there is none.
+    /// Loads the key, or generates it if the file does not exist.
     pub fn load_or_create(path: &Path, dev: bool) -> Result<KeyFile, KeyError> {
         match KeyFile::load(path) {
             Err(KeyError::Missing { .. }) => KeyFile::create(path, dev),
@@ -107,22 +107,22 @@ impl KeyFile {
         }
     }
 
-    /// What only its holders know: for keys that follow from it.
+    /// The private key bytes, for deriving other keys.
     pub(crate) fn secret(&self) -> &[u8; 32] {
         self.key.as_bytes()
     }
 
-    /// Whether `--dev` made it.
+    /// Whether the key was created by `--dev`.
     pub fn is_dev(&self) -> bool {
         self.dev
     }
 
-    /// Where it lies.
+    /// The key file's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Names the key in tokens: the first 8 bytes of its public half, in hex.
+    /// The key id used in tokens: the first 8 bytes of the public key, in hex.
     pub fn id(&self) -> String {
         key_id(self.key.verifying_key().as_bytes())
     }
@@ -136,7 +136,7 @@ fn io<'a>(operation: &'static str, path: &'a Path) -> impl FnOnce(std::io::Error
     move |source| KeyError::Io { operation, path: path.into(), source }
 }
 
-/// Writes a file for its owner alone, which has its name only once it is whole and synced.
+/// Creates a file that only its owner can access. It appears under its name only once it is complete and synced.
 pub(crate) fn write_new(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     logstore::io::private::create_dir_all(dir)?;
@@ -154,7 +154,7 @@ pub(crate) fn write_new(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// The key for one purpose that follows from a secret.
+/// Derives a key for one purpose from a secret.
 pub(crate) fn derived_key(secret: &[u8], purpose: &[u8]) -> hmac::Key {
     let parent = hmac::Key::new(hmac::HMAC_SHA256, secret);
     hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&parent, purpose).as_ref())

@@ -1,11 +1,15 @@
-//! Who somebody is: keys, and the tokens they sign.
+//! Authentication: signing keys and tokens.
 //!
-//! Tokens are JWTs with one pinned algorithm (EdDSA). Two keys sign: the node's token key signs what users carry; the admin
-//! key signs what its holder makes by himself, so that administration needs no password and no server-side secret. Between gateways and
-//! cores a token is shown once; from then on a pass stands for it.
+//! Tokens are JWTs with one pinned algorithm (EdDSA). There are two signing keys. The node's token key signs user
+//! tokens. The holder of the admin key signs admin tokens locally, so administration needs no password and no
+//! server-side secret. A gateway sends a token to a core once, and from then on uses a pass (proof that the token was
+//! verified).
 //!
-//! What always holds: a token's own header never chooses the algorithm or where a key comes from; `kid` is looked up among
-//! the keys this node has, among those for the token's purpose only; every refusal reads the same to the client.
+//! Invariants:
+//!
+//! - A token's header never selects the algorithm or the source of the key.
+//! - `kid` is looked up only among this node's keys for the token's type.
+//! - Every rejection looks the same to the client.
 
 mod admin;
 mod admission;

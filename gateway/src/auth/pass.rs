@@ -1,5 +1,7 @@
-//! What stands for a token between a gateway and its cores. A core that has verified a token gives a pass for it, which costs no signature to
-//! check: a million connections are handed from one core to another with theirs.
+//! Passes: proofs that a token was verified, used in place of the token between a gateway and its cores.
+//!
+//! A core issues a pass after verifying a token. Checking a pass needs no signature verification, which matters when a
+//! million connections move from one core to another.
 //!
 //! ```text
 //!  | role u8 | user u64 | session u64 | sign_outs u64 | expires u64 | tag 16 bytes |      big-endian
@@ -7,8 +9,8 @@
 //!  role: 0 a user, 1 an administrator, 128 and more a bot, with the scopes of its key
 //! ```
 //!
-//! What always holds: a pass says what its token says, but for the account's name, and is over with it; its tag is made with a key that follows
-//! from the one that signed the token, so it is good at every core that takes the token, and at no other.
+//! Invariants: a pass carries the token's claims, except the account name, and expires with the token. Its tag uses a
+//! key derived from the token's signing key, so it is valid at exactly the cores that accept the token.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use logstore::id::{TimeMs, UserId};
@@ -19,33 +21,33 @@ use super::verifying::{LEEWAY_SECONDS, TokenError};
 use crate::session::{Claims, Role};
 use crate::wire::scope::Scopes;
 
-/// Of what is before the tag.
+/// Length of the claims that precede the tag.
 const SAID_BYTES: usize = 1 + 4 * size_of::<u64>();
-/// Of a pass. No token is so short: its signature alone has 86 letters.
+/// Length of a pass. No token is this short: its signature alone has 86 characters.
 pub(crate) const PASS_BYTES: usize = SAID_BYTES + size_of::<u128>();
 
-/// The bit of a bot's role.
+/// The bit in the role byte that marks a bot.
 const BOT: u8 = 128;
 
-/// What makes passes and checks them: a key for each that signs tokens.
+/// HMAC keys that issue and verify passes, one per token signing key.
 pub(super) struct PassKeys(Vec<PassKey>);
 
 struct PassKey {
-    /// Of the key that signs.
+    /// The id of the signing key.
     id: String,
-    /// Whether it signs tokens of administrators, or those of everybody else.
+    /// Whether the signing key is for admin tokens, as opposed to all others.
     of_admins: bool,
     key: hmac::Key,
 }
 
 impl PassKeys {
-    /// Those that follow from the keys of users' tokens, and from that of administrators.
+    /// Derives pass keys from the user token keys and the admin key.
     pub(super) fn derived<'a>(token: impl Iterator<Item = &'a KeyFile>, admin: &KeyFile) -> PassKeys {
         let of_users = token.map(|file| PassKey::derived(file, false));
         PassKeys(of_users.chain([PassKey::derived(admin, true)]).collect())
     }
 
-    /// The pass for a token that says this, and was signed by the key of this id.
+    /// Issues a pass for a token with these claims, signed by the key with id `signed_by`.
     pub(super) fn give(&self, signed_by: &str, claims: &Claims) -> Option<Bytes> {
         let key = self.0.iter().find(|key| key.signs_for(claims.role) && key.id == signed_by)?;
         let mut pass = BytesMut::with_capacity(PASS_BYTES);
@@ -62,7 +64,7 @@ impl PassKeys {
         Some(pass.freeze())
     }
 
-    /// What a pass says, if it is ours and not over.
+    /// Returns a pass's claims if it is authentic and has not expired.
     pub(super) fn read(&self, pass: &[u8], now: TimeMs) -> Result<Claims, TokenError> {
         if pass.len() != PASS_BYTES {
             return Err(TokenError);
@@ -75,7 +77,7 @@ impl PassKeys {
             bot if bot & BOT != 0 => Role::Bot(Scopes::from_bits(u32::from(bot & !BOT))),
             _ => return Err(TokenError),
         };
-        // Compared in one piece: how long it takes does not say how much was right.
+        // The tag is compared as one integer, so timing does not reveal how much of it matched.
         let is_ours = self.0.iter().any(|key| key.signs_for(role) && key.tag(whole) == tag);
         let [user, session, sign_outs, expires]: [u64; 4] = std::array::from_fn(|_| said.get_u64());
         let is_over = now.0 >= expires.saturating_add(LEEWAY_SECONDS * 1000);
@@ -96,7 +98,7 @@ impl PassKey {
         self.of_admins == (role == Role::Admin)
     }
 
-    /// The first half of the digest, which is as much as nobody guesses.
+    /// The first half of the HMAC, which is long enough to be unguessable.
     fn tag(&self, said: &[u8]) -> u128 {
         let digest = hmac::sign(&self.key, said);
         let mut digest: &[u8] = digest.as_ref();

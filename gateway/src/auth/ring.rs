@@ -37,17 +37,17 @@ impl KeyRing {
         })
     }
 
-    /// What others need to verify the tokens of this ring.
+    /// The public keys needed to verify this ring's tokens.
     pub fn public(&self) -> &PublicKeys {
         &self.public
     }
 
-    /// Who an access or admin token speaks for.
+    /// Verifies an access or admin token and returns its claims.
     pub fn verify_access(&self, token: &str, now: TimeMs) -> Result<Claims, TokenError> {
         self.verifying.verify_access(token, now)
     }
 
-    /// Who is proved by an access or admin token, or by the pass for one. For a token there is its pass.
+    /// Verifies an access token, an admin token or a pass, and returns its claims. For a token, also returns a pass.
     pub fn verify_proof(&self, proof: &[u8], now: TimeMs) -> Result<(Claims, Option<Bytes>), TokenError> {
         if proof.len() == PASS_BYTES {
             return Ok((self.passes.read(proof, now)?, None));
@@ -58,19 +58,19 @@ impl KeyRing {
         Ok((claims, pass))
     }
 
-    /// What a refresh token carries.
+    /// Verifies a refresh token and returns its contents.
     pub fn verify_refresh(&self, token: &str, now: TimeMs) -> Result<RefreshBearer, TokenError> {
         self.verifying.verify_refresh(token, now)
     }
 
-    /// An access token of a user, and of a session if it is of one.
+    /// Issues an access token for a user, optionally bound to a session.
     pub fn issue_access(&self, user: UserId, name: &str, session: Option<u64>, now: TimeMs, expires: TimeMs) -> String {
         let session = session.map(|session| session.to_string());
         let subject = TokenSubject { sub: user.to_string(), name: name.into(), session, ..TokenSubject::default() };
         self.signer.sign(Purpose::Access, subject, now, expires)
     }
 
-    /// An access token of an account, and of no session.
+    /// Issues an access token for an account, bound to no session.
     pub fn issue_minted(&self, account: &Named, now: TimeMs, expires: TimeMs) -> String {
         let (sub, name) = (account.user.to_string(), account.name.clone());
         let sign_outs = Some(account.sign_outs).filter(|count| *count > 0);
@@ -82,7 +82,7 @@ impl KeyRing {
         )
     }
 
-    /// An access token for who has shown a bot's key.
+    /// Issues an access token to a caller that presented a bot's API key.
     pub fn issue_for_key(&self, grant: &KeyGrant, now: TimeMs, expires: TimeMs) -> String {
         let subject = TokenSubject {
             sub: grant.user.to_string(),
@@ -94,7 +94,7 @@ impl KeyRing {
         self.signer.sign(Purpose::Access, subject, now, expires)
     }
 
-    /// A refresh token of a session.
+    /// Issues a refresh token for a session.
     pub fn issue_refresh(&self, bearer: &RefreshBearer, now: TimeMs, expires: TimeMs) -> String {
         let subject = TokenSubject {
             sub: bearer.user.to_string(),
@@ -106,7 +106,7 @@ impl KeyRing {
     }
 }
 
-/// What a token is about.
+/// The claims that describe a token's subject.
 #[derive(Default)]
 pub(super) struct TokenSubject {
     pub sub: String,
@@ -117,7 +117,7 @@ pub(super) struct TokenSubject {
     pub secret: Option<String>,
 }
 
-/// The half of a key that makes tokens.
+/// The private half of a key, which signs tokens.
 pub(super) struct Signer {
     id: String,
     key: EncodingKey,

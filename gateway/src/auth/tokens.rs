@@ -1,4 +1,4 @@
-//! What the gateway's connections ask of tokens, answered by the node's keys.
+//! Token issuance and verification for connections, backed by the node's keys.
 
 use std::time::Duration;
 
@@ -11,22 +11,22 @@ use super::ring::KeyRing;
 use super::verifying::{PublicKeys, RefreshBearer, TokenError};
 use crate::session::{Claims, Issued, Tokens, Verifier};
 
-/// The node's keys with the lifetimes of its configuration.
+/// The node's keys and the configured token lifetimes.
 pub struct NodeTokens {
     ring: KeyRing,
     access_lifetime: Duration,
-    /// No token is good for longer than this.
+    /// Upper bound on the lifetime of any token.
     lifetime_max: Duration,
 }
 
 impl NodeTokens {
-    /// Tokens of `ring`, access tokens good for `access_lifetime` and none for longer than `lifetime_max`.
+    /// Issues tokens from `ring`. Access tokens last for `access_lifetime`, and no token outlasts `lifetime_max`.
     pub fn new(ring: KeyRing, access_lifetime: Duration, lifetime_max: Duration) -> NodeTokens {
         NodeTokens { ring, access_lifetime, lifetime_max }
     }
 }
 
-/// When an access token ends. Tokens count in seconds: what the client is told must be what the token says.
+/// An access token's expiry, rounded down to whole seconds so that the time reported to the client matches the token.
 fn end_of(lifetime: Duration, now: TimeMs) -> TimeMs {
     TimeMs((now.0 / 1000 + lifetime.as_secs()) * 1000)
 }

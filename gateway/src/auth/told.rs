@@ -1,4 +1,4 @@
-//! The keys of a cluster as one of its cores has told them: all that a gateway without a core knows of tokens.
+//! The cluster's public keys, received from a core. A standalone gateway has nothing else to verify tokens with.
 
 use std::sync::Arc;
 
@@ -14,12 +14,12 @@ use crate::session::{Claims, Verifier};
 pub struct ToldKeys(RwLock<Arc<VerifyingRing>>);
 
 impl ToldKeys {
-    /// The keys told first.
+    /// Starts with the first keys received.
     pub fn new(keys: &PublicKeys) -> ToldKeys {
         ToldKeys(RwLock::new(Arc::new(VerifyingRing::new(keys))))
     }
 
-    /// From now on these are good, and no others.
+    /// Replaces all keys. Only the new ones are accepted from now on.
     pub fn learn(&self, keys: &PublicKeys) {
         *self.0.write() = Arc::new(VerifyingRing::new(keys));
     }

@@ -1,7 +1,8 @@
-//! Turns of those for whom signatures are checked or made.
+//! Concurrency limit for signing and signature verification. A turn is a semaphore permit.
 //!
-//! What always holds: so many are served at once, and the next one after whatever else was ready meanwhile. Thousands come together when a
-//! gateway dies; served as they come, each in a task of its own, they would all be ahead of the next message.
+//! Invariant: a fixed number of operations run at once, and the next starts only after other ready tasks have run.
+//! Thousands of clients arrive together when a gateway dies. If each were served immediately in its own task, they
+//! would all run ahead of the next message.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -9,12 +10,14 @@ use std::time::Duration;
 use fanout::give_way;
 use tokio::sync::Semaphore;
 
-/// Checked at once. More would be no faster where cores are few, and where they are many this is some 20,000 a second.
+/// Default number of concurrent checks. More would be no faster with few CPU cores, and with many this allows about
+/// 20,000 per second.
 const TURNS: usize = 2;
-/// How long a turn is kept for a check that somebody else makes: who is far away, or gone, is not busy with it. Timers round it up.
+/// How long a permit is held for a remote check. A peer that is distant or down is not busy with the check, so there is
+/// no point in waiting longer. Timers round this up.
 const KEPT_FOR: Duration = Duration::from_millis(1);
 
-/// Whoever has much to do with signatures keeps one.
+/// A limiter for a component that does a lot of signature work.
 pub(crate) struct Turns(Semaphore);
 
 impl Default for Turns {
@@ -24,12 +27,12 @@ impl Default for Turns {
 }
 
 impl Turns {
-    /// So many at once.
+    /// Allows `at_once` concurrent checks.
     pub(crate) fn of(at_once: usize) -> Turns {
         Turns(Semaphore::new(at_once))
     }
 
-    /// What comes of a check, when it is one's turn. It works and does not wait: a turn is as long as it takes.
+    /// Runs a synchronous check once a permit is free, and holds the permit for the whole check.
     pub(crate) async fn take<T>(&self, check: impl FnOnce() -> T) -> T {
         let turn = self.0.acquire().await;
         let checked = check();
@@ -38,7 +41,7 @@ impl Turns {
         checked
     }
 
-    /// What comes of a check that is made elsewhere. It begins when it is one's turn, which ends with the answer, or after [`KEPT_FOR`].
+    /// Starts a remote check once a permit is free. Releases the permit on the response or after [`KEPT_FOR`].
     pub(crate) async fn ask<F: Future>(&self, check: impl FnOnce() -> F) -> F::Output {
         let turn = self.0.acquire().await;
         let mut check = pin!(check());

@@ -1,4 +1,4 @@
-//! Verifies tokens, with nothing but public keys.
+//! Token verification, using only public keys.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -10,24 +10,24 @@ use super::key::key_id;
 use crate::session::{Claims, Role};
 use crate::wire::scope::{Scope, Scopes};
 
-/// Longest token looked at.
+/// Maximum accepted token length.
 pub(crate) const TOKEN_BYTES_MAX: usize = 8 << 10;
-/// How far the clocks of those who make and those who read tokens may differ.
+/// Allowed clock skew between a token's issuer and its verifier.
 pub(super) const LEEWAY_SECONDS: u64 = 5;
 
-/// Tokens that speak for somebody.
+/// The token types that authenticate a caller.
 const BEARERS: &[Purpose] = &[Purpose::Access, Purpose::Admin];
 
-/// Whose tokens are good: Ed25519 public keys. No secret.
+/// The trusted Ed25519 public keys. Contains no secrets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PublicKeys {
-    /// Those that sign what users carry.
+    /// Keys for user tokens.
     pub token: Vec<[u8; 32]>,
-    /// Those of administrators.
+    /// Keys for admin tokens.
     pub admin: Vec<[u8; 32]>,
 }
 
-/// What a verified refresh token carries.
+/// The contents of a verified refresh token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefreshBearer {
     /// The account.
@@ -38,7 +38,7 @@ pub struct RefreshBearer {
     pub secret: [u8; 32],
 }
 
-/// A token is not good. Deliberately says no more.
+/// The token is invalid. Deliberately gives no details.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the token is missing, expired, or not one of this server")]
 pub struct TokenError;
@@ -57,13 +57,14 @@ impl VerifyingRing {
         VerifyingRing { token_keys: ring(&keys.token), admin_keys: ring(&keys.admin), validation: validation() }
     }
 
-    /// Who an access or admin token speaks for.
+    /// Verifies an access or admin token and returns its claims.
     pub fn verify_access(&self, token: &str, now: TimeMs) -> Result<Claims, TokenError> {
         let (purpose, claims) = self.verify(token, now, BEARERS)?;
         said(purpose, claims)
     }
 
-    /// What an access or admin token says that nobody has verified yet: whoever looks at it has that done before he believes it.
+    /// Parses an access or admin token without verifying its signature. The caller must have the token verified before
+    /// trusting the claims.
     pub fn read_access(&self, token: &str, now: TimeMs) -> Result<Claims, TokenError> {
         let (purpose, _) = self.signed_by(token, BEARERS)?;
         let claims: TokenClaims = jsonwebtoken::dangerous::insecure_decode_claims(token).map_err(|_| TokenError)?;
@@ -71,7 +72,7 @@ impl VerifyingRing {
         said(purpose, claims)
     }
 
-    /// What a refresh token carries.
+    /// Verifies a refresh token and returns its contents.
     pub fn verify_refresh(&self, token: &str, now: TimeMs) -> Result<RefreshBearer, TokenError> {
         let (_, claims) = self.verify(token, now, &[Purpose::Refresh])?;
         let secret = URL_SAFE_NO_PAD.decode(claims.secret.as_deref().unwrap_or_default()).map_err(|_| TokenError)?;
@@ -82,7 +83,8 @@ impl VerifyingRing {
         })
     }
 
-    /// Length, purpose, key, signature, names, times: in this order, each before the next costs anything.
+    /// Checks length, type, key, signature, issuer and audience, and times, in that order, stopping at the first
+    /// failure.
     fn verify(&self, token: &str, now: TimeMs, purposes: &[Purpose]) -> Result<(Purpose, TokenClaims), TokenError> {
         let (purpose, key) = self.signed_by(token, purposes)?;
         let token = jsonwebtoken::decode::<TokenClaims>(token, &key.key, &self.validation).map_err(|_| TokenError)?;
@@ -90,7 +92,7 @@ impl VerifyingRing {
         Ok((purpose, token.claims))
     }
 
-    /// What a token is for, and the key that has signed it if it is good.
+    /// Returns a token's type and the key that must have signed it.
     fn signed_by(&self, token: &str, purposes: &[Purpose]) -> Result<(Purpose, &Verifier), TokenError> {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(TokenError);
@@ -105,7 +107,7 @@ impl VerifyingRing {
     }
 }
 
-/// Whom a token speaks for.
+/// Converts JWT claims to the caller's identity.
 fn said(purpose: Purpose, claims: TokenClaims) -> Result<Claims, TokenError> {
     let (user, role) = match purpose {
         Purpose::Admin => (UserId(0), Role::Admin),
@@ -120,12 +122,12 @@ fn check_times(claims: &TokenClaims, now: TimeMs) -> Result<(), TokenError> {
     let now = now.0 / 1000;
     let begun = claims.iat.max(claims.nbf.unwrap_or(0)) <= now.saturating_add(LEEWAY_SECONDS);
     let over = now >= claims.exp.saturating_add(LEEWAY_SECONDS);
-    // Milliseconds of `exp` must fit, and a token without an id could not be told from another.
+    // `exp` must not overflow in milliseconds, and a token without an id could not be distinguished from another.
     let sane = claims.exp <= u64::MAX / 1000 && !claims.jti.is_empty();
     if begun && !over && sane { Ok(()) } else { Err(TokenError) }
 }
 
-/// Scopes that only a newer version knows are good for nothing here.
+/// Ignores scopes that only a newer version knows.
 fn role_of(claims: &TokenClaims) -> Role {
     let known = |scope: &&str| Scope::ALL.iter().any(|known| known.name() == *scope);
     match claims.scope.as_deref() {
@@ -142,7 +144,7 @@ fn user_of(claims: &TokenClaims) -> Result<UserId, TokenError> {
     claims.sub.parse().ok().filter(|id| *id != 0).map(UserId).ok_or(TokenError)
 }
 
-/// Signature, issuer and audience are the library's; times are ours, because the clock is passed in.
+/// The library checks signature, issuer and audience. Times are checked here, because the clock is passed in.
 fn validation() -> Validation {
     let mut validation = Validation::new(Algorithm::EdDSA);
     validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
@@ -153,7 +155,7 @@ fn validation() -> Validation {
     validation
 }
 
-/// The half of a key that checks tokens.
+/// The public half of a key, which verifies tokens.
 struct Verifier {
     id: String,
     key: DecodingKey,

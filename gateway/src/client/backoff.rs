@@ -1,9 +1,8 @@
-//! How long to wait before trying again: doubling up to a bound, with full jitter, so that clients of a server that
-//! comes back do not arrive as one.
+//! Capped exponential backoff with jitter, so that clients do not all reconnect at once when a server comes back.
 
 use std::time::Duration;
 
-/// A sequence of waits. Chance arrives as an argument.
+/// A sequence of retry delays. The caller supplies the randomness.
 #[derive(Clone, Copy, Debug)]
 pub struct Backoff {
     base: Duration,
@@ -12,20 +11,20 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Waits of `base` at first, of `max` at most.
+    /// Delays start at `base` and are capped at `max`.
     pub fn new(base: Duration, max: Duration) -> Backoff {
         Backoff { base, max, failures: 0 }
     }
 
-    /// The next wait; `chance` in [0, 1).
+    /// Returns the next delay. `chance` is a random number in [0, 1).
     pub fn next(&mut self, chance: f64) -> Duration {
         let ceiling = self.base.saturating_mul(1 << self.failures.min(20)).min(self.max);
         self.failures = self.failures.saturating_add(1);
-        // Half is fixed, half is chance: never a tight loop, never a crowd.
+        // The fixed half prevents a tight loop, and the random half a thundering herd.
         ceiling / 2 + (ceiling / 2).mul_f64(chance.clamp(0.0, 1.0))
     }
 
-    /// It worked: begin anew.
+    /// Restarts the sequence after a success.
     pub fn reset(&mut self) {
         self.failures = 0;
     }

@@ -1,4 +1,4 @@
-//! Bots of this user, and their keys.
+//! Management of the user's bots and their API keys.
 
 use logstore::id::{ClientMsgId, TimeMs, UserId};
 
@@ -12,80 +12,81 @@ use crate::wire::proto;
 pub struct Bot {
     /// Its account.
     pub user: UserId,
-    /// What that is called.
+    /// The account's name.
     pub name: String,
-    /// Whose it is.
+    /// The user who owns the bot.
     pub owner: UserId,
-    /// By what programs act for it.
+    /// Its API keys.
     pub keys: Vec<BotKey>,
-    /// Which server hears what is said to it; empty: none.
+    /// URL of the webhook that receives messages sent to the bot. Empty if there is none.
     pub webhook: String,
 }
 
-/// By what a program acts for a bot.
+/// An API key with which a program acts as a bot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BotKey {
     /// Its number.
     pub key: u64,
-    /// What its owner calls it.
+    /// The name its owner gave it.
     pub name: String,
-    /// What it is good for.
+    /// The scopes it grants.
     pub scopes: Vec<String>,
-    /// Since when.
+    /// Creation time.
     pub since: TimeMs,
 }
 
-/// A server that hears what is said to a bot.
+/// A webhook that receives messages sent to a bot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BotWebhook {
-    /// Where it is; empty: there is none.
+    /// Its URL. Empty if there is no webhook.
     pub url: String,
-    /// What signs what it is told, if that was made just now: it is not told again.
+    /// The signing secret, if it was just generated. It is not returned again.
     pub secret: String,
-    /// How far it is, a position a shard.
+    /// Delivery progress, as one position per shard.
     pub positions: Vec<String>,
 }
 
 impl Connection {
-    /// Makes a bot. Repeated under the same `request` it is the same bot.
+    /// Creates a bot. A retry with the same `request` id returns the same bot.
     pub async fn create_bot(&self, name: &str, request: ClientMsgId) -> Result<Bot, Error> {
         let body = proto::CreateBot { name: name.into(), request_id: request_bytes(request), user: 0 };
         Ok(bot(self.call(Operation::CreateBot, &body).await?))
     }
 
-    /// All bots of this user.
+    /// Lists the user's bots.
     pub async fn bots(&self) -> Result<Vec<Bot>, Error> {
         let list: proto::BotList = self.call(Operation::ListBots, &proto::ListBots { user: 0 }).await?;
         Ok(list.bots.into_iter().map(bot).collect())
     }
 
-    /// Deletes a bot for ever; its messages stay, or are erased.
+    /// Deletes a bot permanently. Its messages are erased if `erase` is set, and kept otherwise.
     pub async fn remove_bot(&self, bot: UserId, erase: bool) -> Result<(), Error> {
         let body = proto::RemoveBot { bot: bot.0, erase };
         self.call::<proto::AccountReply>(Operation::RemoveBot, &body).await.map(drop)
     }
 
-    /// Makes a key: its number, and what a program shows wherever a token is asked for. The server does not know that afterwards.
+    /// Creates an API key. Returns its number and the key itself, which is used in place of a token. The server cannot
+    /// return the key again.
     pub async fn add_bot_key(&self, bot: UserId, name: &str, scopes: &[String]) -> Result<(u64, String), Error> {
         let body = proto::AddBotKey { bot: bot.0, name: name.into(), scopes: scopes.to_vec() };
         let made: proto::NewBotKey = self.call(Operation::AddBotKey, &body).await?;
         Ok((made.key, made.api_key))
     }
 
-    /// Revokes a key: whoever is signed in by it is so no more.
+    /// Revokes a key and signs out everyone who is using it.
     pub async fn revoke_bot_key(&self, bot: UserId, key: u64) -> Result<(), Error> {
         let body = proto::RevokeBotKey { bot: bot.0, key };
         self.call::<proto::AccountReply>(Operation::RevokeBotKey, &body).await.map(drop)
     }
 
-    /// Has another server told what is said to a bot; without an address none is. Without a secret it is as it was, or made.
+    /// Sets a bot's webhook. An empty `url` removes it. An empty `secret` keeps the current secret, or generates one.
     pub async fn set_bot_webhook(&self, bot: UserId, url: &str, secret: &str) -> Result<BotWebhook, Error> {
         let body = proto::SetBotWebhook { bot: bot.0, url: url.into(), secret: secret.into() };
         let proto::BotWebhook { url, secret, positions } = self.call(Operation::SetBotWebhook, &body).await?;
         Ok(BotWebhook { url, secret, positions })
     }
 
-    /// Has it told everything anew, after a position that an event said, or since a time.
+    /// Redelivers all events after a position taken from an event, or since a time.
     pub async fn replay_bot_webhook(&self, bot: UserId, position: &str, since: TimeMs) -> Result<(), Error> {
         let body = proto::ReplayBotWebhook { bot: bot.0, position: position.into(), since_ms: since.0 };
         self.call::<proto::ReplayedWebhook>(Operation::ReplayBotWebhook, &body).await.map(drop)

@@ -1,4 +1,4 @@
-//! Editing messages, reacting to them, sending them on, and asking what became of them.
+//! Edits, reactions and forwarding, and queries for a message's versions and reactions.
 
 use bytes::Bytes;
 use fanout::{Extras, ReactionCount};
@@ -10,28 +10,28 @@ use super::{Connection, Error, HistoryPage};
 use crate::wire::operation::Operation;
 use crate::wire::{changes, proto};
 
-/// What a record does to an earlier message of its conversation.
+/// A change that a record makes to an earlier message in its conversation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MessageChange {
-    /// The record has all that the message says from now on; if it was removed, the message can be read anew.
+    /// An edit. The record holds the message's complete new content. If the record was removed, read the message again.
     Edited {
         /// The message.
         seq_id: SeqId,
-        /// What the message is, as before.
+        /// The message's kind, which an edit does not change.
         kind: RecordKind,
     },
-    /// Somebody has reacted to it.
+    /// The message's reactions changed.
     Reacted {
         /// The message.
         seq_id: SeqId,
-        /// What the record's sender has done, and whether he has taken it back; `None`: several have reacted.
+        /// The sender's reaction, and whether they removed it. `None` if the record covers reactions by several users.
         by_sender: Option<(String, bool)>,
-        /// All reactions to the message by now; `is_own` is not told here.
+        /// The message's current reaction counts. `is_own` is not set here.
         counts: Vec<ReactionCount>,
     },
 }
 
-/// Who reacted to a message, and with what.
+/// A user and their reactions to a message.
 pub type Reactor = (UserId, Vec<String>);
 
 impl MessageChange {
@@ -58,7 +58,7 @@ impl MessageChange {
 }
 
 impl Connection {
-    /// Sends messages of a conversation on to another as one. Under the same id again it is the same message.
+    /// Forwards messages to another conversation as a single message. Retrying with the same `id` is idempotent.
     pub async fn forward(
         &self,
         (conversation, messages): (ConversationId, &[SeqId]),
@@ -76,7 +76,8 @@ impl Connection {
         Ok(SeqId(self.call::<proto::ForwardReply>(Operation::ForwardMessages, &body).await?.seq_id))
     }
 
-    /// Gives a message of one's own new content. Answers the record that has it; repeated under the same `request` the same.
+    /// Replaces the content of one of the user's own messages. Returns the seq_id of the edit record. A retry with the
+    /// same `request` id returns the same record.
     pub async fn edit(
         &self,
         (conversation, seq): (ConversationId, SeqId),
@@ -94,7 +95,8 @@ impl Connection {
         Ok(SeqId(self.call::<proto::EditReply>(Operation::EditMessage, &body).await?.seq_id))
     }
 
-    /// Reacts to a message, or takes that back. Answers the record that says so; 0: it was so already, or all are told together.
+    /// Adds or removes a reaction. Returns the seq_id of the resulting record, or 0 if nothing changed or the reaction
+    /// will be published in a batch.
     pub async fn react(
         &self,
         (conversation, seq): (ConversationId, SeqId),
@@ -112,7 +114,7 @@ impl Connection {
         Ok(SeqId(self.call::<proto::ReactReply>(Operation::React, &body).await?.seq_id))
     }
 
-    /// What a message has said, oldest first, from the version of one record on (0: as it was sent).
+    /// Lists a message's versions, oldest first, starting at the version in record `from` (0 for the original).
     pub async fn versions(
         &self,
         (conversation, seq): (ConversationId, SeqId),
@@ -123,7 +125,8 @@ impl Connection {
         self.call::<proto::HistoryReply>(Operation::ListVersions, &body).await?.try_into()
     }
 
-    /// Who has reacted to a message (empty `reaction`: with anything), in order of user, and where the next page begins.
+    /// Lists the users who reacted with `reaction` (empty for any), in user id order. Also returns the next page's
+    /// cursor.
     pub async fn reactors(
         &self,
         (conversation, seq): (ConversationId, SeqId),

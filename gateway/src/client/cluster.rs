@@ -1,4 +1,4 @@
-//! The cluster as an administrator sees it, and moving what its nodes lead.
+//! Cluster administration: status reports and leadership transfer.
 
 use std::time::Duration;
 
@@ -11,28 +11,28 @@ use crate::wire::convert::level;
 use crate::wire::operation::Operation;
 use crate::wire::proto;
 
-/// What a node says of itself.
+/// A node's status report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeReport {
-    /// Which.
+    /// The node's id.
     pub node: NodeId,
-    /// Where the other nodes reach it; empty if it is alone.
+    /// Its peer address. Empty for a single node.
     pub address: String,
-    /// Why nothing else is known of it.
+    /// If the node could not be reached, the reason that the rest of the report is missing.
     pub unreachable: Option<String>,
-    /// Where the machine is.
+    /// The machine's zone.
     pub zone: String,
     /// "gateway", "core".
     pub roles: Vec<String>,
-    /// Of the program.
+    /// The software version.
     pub version: String,
-    /// Free where its data lies.
+    /// Free space on the file system of its data directory.
     pub disk_free_bytes: Option<u64>,
-    /// How far its clock is ahead of that of the node that was asked, about.
+    /// Approximately how far its clock is ahead of the queried node's clock.
     pub clock_ahead_ms: i64,
     /// Its replicas.
     pub shards: Vec<Shard>,
-    /// Of clients, to the node itself.
+    /// Number of clients connected directly to the node.
     pub connections: u64,
     /// Its format levels, if it answered.
     pub levels: Option<NodeLevels>,
@@ -64,38 +64,38 @@ pub struct Upgrade {
     pub obstacles: Vec<String>,
 }
 
-/// What the cluster knows of a gateway that is a process of its own.
+/// The cluster's information about a standalone gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GatewayReport {
-    /// Where clients connect.
+    /// The address that clients connect to.
     pub address: String,
-    /// Of the program.
+    /// The software version.
     pub version: String,
     /// The node that it follows.
     pub node: NodeId,
-    /// Of clients.
+    /// Number of client connections.
     pub connections: u64,
-    /// Taken from clients and given to them.
+    /// Rate of messages received from and delivered to clients.
     pub messages_per_second: u64,
     /// The highest format level that its build knows, if the node that it follows reports that.
     pub known_level: Option<Level>,
 }
 
-/// What became of a lead that was to move.
+/// The result of a leadership transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransferredLead {
     /// The shard.
     pub shard: ShardId,
-    /// Who led it.
+    /// The previous leader.
     pub from: NodeId,
-    /// Who was to.
+    /// The intended leader.
     pub to: NodeId,
-    /// How long it took until something was committed there, or why it has not moved.
+    /// Time until the new leader's first commit, or the reason the transfer failed.
     pub took: Result<Duration, String>,
 }
 
 impl Connection {
-    /// What each node says of itself, and what is known of gateways: the one at the other end asks the others.
+    /// Returns a report for each node and each known gateway. The node that receives the request queries the others.
     pub async fn look_at_cluster(&self) -> Result<(Vec<NodeReport>, Vec<GatewayReport>), Error> {
         let body = proto::LookAtCluster::default();
         let report = self.call::<proto::ClusterReport>(Operation::LookAtCluster, &body).await?;
@@ -110,7 +110,8 @@ impl Connection {
         Ok(Upgrade { from: level(from_level), to: level(to_level), adds, obstacles })
     }
 
-    /// Has `to` (none: the other nodes in turn) lead these shards, or all that `from` leads.
+    /// Transfers leadership of `shards`, or of all shards led by `from`, to `to`. If `to` is `None`, the other nodes
+    /// are chosen in turn.
     pub async fn transfer_leads(
         &self,
         shards: &[ShardId],

@@ -1,7 +1,11 @@
-//! One socket: requests pipelined by id, answers matched to them, pushes as a bounded stream.
+//! A client connection over one socket. Requests are pipelined and matched to responses by id, and pushes arrive as a
+//! bounded stream.
 //!
-//! What always holds: requests leave in the order in which [`Connection::begin`] returned; every request ends, with an
-//! answer or a typed error; when the connection ends, all that wait are told why.
+//! Invariants:
+//!
+//! - Requests are sent in the order in which [`Connection::begin`] returned.
+//! - Every request completes, with a response or a typed error.
+//! - When the connection closes, every waiter receives the reason.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -25,23 +29,23 @@ use crate::wire::json::{Body, Written};
 use crate::wire::operation::Operation;
 use crate::wire::proto;
 
-/// Bytes asked of the socket at a time.
+/// Size of each socket read.
 const READ_BYTES: usize = 64 << 10;
-/// A written-out buffer larger than this is given back rather than kept.
+/// A write buffer larger than this is freed after use.
 const KEPT_BUFFER_BYTES_MAX: usize = 256 << 10;
 
-/// How a connection behaves.
+/// Connection options.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// TLS; `None`: plain TCP.
     pub tls: Option<Tls>,
-    /// Longest wait for a connection to stand.
+    /// Timeout for establishing a connection.
     pub connect_timeout: Duration,
-    /// Longest wait for an answer.
+    /// Timeout for a response.
     pub request_timeout: Duration,
-    /// Requests without an answer; one more waits.
+    /// Maximum number of requests awaiting a response. Further requests wait.
     pub requests_in_flight_max: usize,
-    /// Pushes not taken; one more stops reading.
+    /// Maximum number of unconsumed pushes. Beyond this, the connection stops reading.
     pub pushes_max: usize,
 }
 
@@ -82,7 +86,7 @@ struct Shared {
     stop: CancellationToken,
     in_flight: Arc<Semaphore>,
     frame_bytes_max: AtomicUsize,
-    /// Silence after which the writer sends a ping; 0: none before `hello`.
+    /// Idle time after which the writer sends a ping. 0, meaning no pings, until `hello` completes.
     heartbeat_ms: AtomicU64,
     request_timeout: Duration,
 }
@@ -92,7 +96,7 @@ struct Calls {
     waiting: HashMap<u32, oneshot::Sender<Result<Bytes, Error>>>,
     last_id: u32,
     closed: Option<Error>,
-    /// What the server said before it closed.
+    /// The reason the server gave before closing.
     closing: Option<Refusal>,
 }
 
@@ -114,7 +118,7 @@ impl Connection {
         }
     }
 
-    /// Speaks over a stream that already stands.
+    /// Runs the protocol over an established stream.
     pub fn over<S>(stream: S, options: &Options) -> (Connection, Pushes)
     where
         S: AsyncRead + AsyncWrite + Send + 'static,
@@ -136,7 +140,7 @@ impl Connection {
         (Connection { handle: Arc::new(Handle { shared }) }, Pushes { receiver })
     }
 
-    /// Sends a request; it has its place in the order when this returns. The answer is awaited apart.
+    /// Queues a request, which fixes its position in the send order. Await the response separately.
     pub async fn begin<T: Message + Default>(
         &self,
         operation: Operation,
@@ -154,34 +158,34 @@ impl Connection {
         Ok(Reply { answer, id, shared: shared.clone(), _permit: permit, body: PhantomData })
     }
 
-    /// Sends a request and awaits its answer.
+    /// Sends a request and awaits its response.
     pub async fn call<T: Message + Default>(&self, operation: Operation, body: &impl Message) -> Result<T, Error> {
         self.begin(operation, body).await?.wait().await
     }
 
-    /// The same for any operation, with bodies that are read from JSON and written as JSON.
+    /// Like `call`, for any operation, with bodies that convert from and to JSON.
     pub async fn call_any(&self, operation: Operation, request: &Body) -> Result<Written, Error> {
         let answer = self.begin::<()>(operation, request.as_message()).await?.bytes().await?;
         Ok(Written::answer(operation, answer))
     }
 
-    /// Closes the connection; whoever waits on it is told.
+    /// Closes the connection. Pending requests fail.
     pub fn close(&self) {
         self.handle.shared.close(closed("this side closed it"));
     }
 
-    /// Whether it has ended.
+    /// Whether the connection has closed.
     pub fn is_closed(&self) -> bool {
         self.handle.shared.stop.is_cancelled()
     }
 
-    /// Returns once it has ended, with the reason.
+    /// Waits until the connection closes, and returns the reason.
     pub async fn closed(&self) -> Error {
         self.handle.shared.stop.cancelled().await;
         self.handle.shared.closed_error()
     }
 
-    /// Takes over what the server said in its greeting.
+    /// Applies the frame size limit and heartbeat interval from the server's `hello` reply.
     pub(super) fn adopt(&self, hello: &proto::HelloReply) {
         let shared = &self.handle.shared;
         if hello.frame_bytes_max as usize > HEADER_BYTES {
@@ -192,7 +196,7 @@ impl Connection {
     }
 }
 
-/// An answer to come. Dropping it forgets the request, which may be carried out nevertheless.
+/// A pending response. Dropping it abandons the request, which the server may still execute.
 pub struct Reply<T> {
     answer: oneshot::Receiver<Result<Bytes, Error>>,
     id: u32,
@@ -202,14 +206,14 @@ pub struct Reply<T> {
 }
 
 impl<T: Message + Default> Reply<T> {
-    /// Awaits the answer.
+    /// Awaits the response.
     pub async fn wait(self) -> Result<T, Error> {
         push::parse(self.bytes().await?)
     }
 }
 
 impl<T> Reply<T> {
-    /// Awaits the answer, and reads nothing in it.
+    /// Awaits the response without decoding it.
     async fn bytes(mut self) -> Result<Bytes, Error> {
         let after = self.shared.request_timeout;
         match timeout(after, &mut self.answer).await {
@@ -218,7 +222,7 @@ impl<T> Reply<T> {
         }
     }
 
-    /// The request's id, as `accepted` pushes name it.
+    /// The request's id, which `accepted` pushes refer to.
     pub fn request_id(&self) -> u32 {
         self.id
     }
@@ -231,7 +235,7 @@ impl<T> Drop for Reply<T> {
 }
 
 impl Shared {
-    /// Encodes a request behind those that wait, and notes who wants the answer.
+    /// Appends a request to the outbound buffer and registers a waiter for its response.
     fn enqueue(
         &self,
         operation: Operation,
@@ -244,14 +248,14 @@ impl Shared {
         Ok((id, receiver))
     }
 
-    /// A request whose answer nobody awaits: it keeps the connection alive.
+    /// Queues a keepalive request whose response is ignored.
     fn enqueue_ping(&self) {
         let mut outbound = self.outbound.lock();
         let id = self.calls.lock().next_id();
         frame::encode(&mut outbound, 0, Operation::Ping.number(), id, &proto::Ping { echo: 0 });
     }
 
-    /// Ends the connection; the first reason stays.
+    /// Closes the connection. The first reason given is kept.
     fn close(&self, reason: Error) {
         {
             let mut calls = self.calls.lock();
@@ -259,7 +263,7 @@ impl Shared {
                 let said = calls.closing.as_ref().map(|refusal| closed(format!("the server closed it: {refusal}")));
                 calls.closed = Some(said.unwrap_or(reason));
             }
-            // Dropped senders tell their receivers, which then ask for the reason.
+            // Dropping the senders wakes the receivers, which then read the reason.
             calls.waiting.clear();
         }
         self.in_flight.close();
@@ -288,7 +292,7 @@ impl Calls {
         Ok(id)
     }
 
-    /// The next id that nobody waits for; never 0, which is the mark of a push.
+    /// Returns the next unused request id. Never 0, which marks a push.
     fn next_id(&mut self) -> u32 {
         loop {
             self.last_id = self.last_id.wrapping_add(1);
@@ -327,7 +331,7 @@ async fn read_frames(shared: Arc<Shared>, mut stream: impl AsyncRead + Unpin, pu
         let reading = stream.read_buf(&mut buffer);
         let read = match shared.heartbeat() {
             None => reading.await,
-            // Pings are answered: a silence of two heartbeats and an answer's time is a dead peer.
+            // The server answers pings, so silence for two heartbeats plus the request timeout means it is dead.
             Some(beat) => match timeout(beat * 2 + shared.request_timeout, reading).await {
                 Ok(read) => read,
                 Err(_) => return closed("the server fell silent"),
@@ -345,7 +349,7 @@ fn closed(reason: impl Into<String>) -> Error {
     Error::Closed { reason: reason.into() }
 }
 
-/// Whether bytes that are no frame are the alert with which TLS turns away who does not speak it.
+/// Whether bytes that are not a valid frame are the alert that a TLS server sends to a plaintext client.
 fn is_tls(bytes: &[u8]) -> bool {
     const ALERT: u8 = 21;
     const MAJOR_VERSION: u8 = 3;
@@ -360,7 +364,7 @@ async fn take_frame(shared: &Shared, frame: Frame, pushes: &mpsc::Sender<Push>) 
         return Err(Error::Protocol("the server made a request".into()));
     }
     let waiting = shared.calls.lock().waiting.remove(&frame.header.request_id);
-    // Nobody waits for answers to pings and to requests that were given up.
+    // Responses to pings and abandoned requests have no waiter.
     if let Some(waiting) = waiting {
         let _ = waiting.send(answer_of(frame));
     }
@@ -385,7 +389,7 @@ async fn take_push(shared: &Shared, frame: Frame, pushes: &mpsc::Sender<Push>) -
     Ok(())
 }
 
-/// Writes whatever has been queued, in one call for as much as there is; returns why it ended.
+/// Writes queued frames, each time all that are available in one call. Returns the reason it stopped.
 async fn write_frames(shared: Arc<Shared>, mut stream: impl AsyncWrite + Unpin) -> Error {
     let mut writing = BytesMut::new();
     loop {

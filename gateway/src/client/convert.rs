@@ -1,6 +1,6 @@
-//! From and to the wire: the only file that knows both the generated bodies and the client's own types.
+//! Conversions between the generated protobuf messages and the client's own types.
 //!
-//! What always holds: what the server says is doubted; a body that makes no sense is [`Error::Protocol`].
+//! Invariant: server responses are validated, and a malformed body is an [`Error::Protocol`].
 
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ fn users(ids: Vec<u64>) -> Vec<UserId> {
     ids.into_iter().map(UserId).collect()
 }
 
-/// Converts a list, or says what is wrong with its first bad item.
+/// Converts a list, or returns the error for its first invalid item.
 pub(super) fn all<W, T>(items: Vec<W>) -> Result<Vec<T>, Error>
 where
     T: TryFrom<W, Error = Error>,
@@ -333,7 +333,7 @@ fn troubles(of: proto::ShardTroubles) -> Option<(ShardId, Vec<String>)> {
     Some((shard_id(of.shard).ok()?, of.troubles))
 }
 
-/// Turns the columns of a durable ack into one outcome a message.
+/// Turns the columns of a durable ack into one outcome per message.
 pub(super) fn send_outcomes(reply: proto::SendReply, messages: usize) -> Result<Vec<SendOutcome>, Error> {
     let columns = [reply.seq_ids.len(), reply.server_msg_ids.len(), reply.server_times_ms.len()];
     if columns != [messages; 3] {
@@ -365,7 +365,7 @@ pub(super) fn send_outcomes(reply: proto::SendReply, messages: usize) -> Result<
     }
 }
 
-/// The refusals of a batch that answers nothing for what went well: (position, why).
+/// Converts the response to a batch that reports only failures into (position, refusal) pairs.
 pub(super) fn refusals(refusals: Vec<proto::SendRefusal>) -> Vec<(usize, Refusal)> {
     refusals.into_iter().map(|r| (r.position as usize, Refusal::from(r.error.unwrap_or_default()))).collect()
 }

@@ -1,4 +1,4 @@
-//! What can go wrong between a client and its server.
+//! Client error types.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use fanout::Code;
 
 use crate::wire::proto;
 
-/// Why a request has no answer. Cheap to clone: everyone who waits on a connection that ends gets one.
+/// A failed request. Cheap to clone, because every waiter on a closed connection gets a copy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The server answered with a typed error.
@@ -15,43 +15,43 @@ pub enum Error {
     /// No connection could be made.
     #[error("cannot reach {server}: {reason}")]
     Unreachable {
-        /// Where to.
+        /// The server's address.
         server: String,
-        /// What the system said.
+        /// The underlying error.
         reason: String,
     },
-    /// There is no TLS with this server that both sides agree to.
+    /// The TLS handshake failed.
     #[error("no TLS with {server}: {why}")]
     Tls {
-        /// Where to.
+        /// The server's address.
         server: String,
-        /// Why not.
+        /// The cause.
         why: TlsProblem,
     },
-    /// The server speaks TLS, and this side does not.
+    /// The server uses TLS, but the client connected without it.
     #[error("the server speaks TLS")]
     SpeaksTls,
     /// The connection ended; whether the request was carried out is unknown.
     #[error("the connection ended: {reason}")]
     Closed {
-        /// Why, as far as it is known.
+        /// The cause, if known.
         reason: String,
     },
-    /// The server said something that the protocol does not allow.
+    /// The server violated the protocol.
     #[error("the server broke the protocol: {0}")]
     Protocol(String),
-    /// No answer in time; whether the request was carried out is unknown.
+    /// The request timed out. It may or may not have been executed.
     #[error("no answer within {} s", .after.as_secs_f64())]
     Timeout {
-        /// How long was waited.
+        /// The timeout that elapsed.
         after: Duration,
     },
     /// The request does not fit into a frame; nothing was sent.
     #[error("a request of {bytes} bytes does not fit into a frame of {limit}")]
     TooLarge {
-        /// Of the whole frame.
+        /// Size of the whole frame.
         bytes: usize,
-        /// What the server accepts.
+        /// The server's frame size limit.
         limit: usize,
     },
 }
@@ -65,19 +65,19 @@ impl Error {
         }
     }
 
-    /// Whether the same request on another connection may be answered.
+    /// Whether the request might succeed on another connection.
     pub fn is_connection_lost(&self) -> bool {
         matches!(self, Error::Unreachable { .. } | Error::Closed { .. } | Error::Timeout { .. })
     }
 }
 
-/// Why there is no TLS with a server that can be reached.
+/// The cause of a TLS failure with a reachable server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TlsProblem {
-    /// It answers in something else.
+    /// The server responded with something other than TLS.
     #[error("it does not speak TLS")]
     NotSpoken,
-    /// It shows a certificate that this side does not trust.
+    /// The client does not trust the server's certificate.
     #[error("its certificate is not trusted: {0}")]
     NotTrusted(String),
     /// Anything else.
@@ -85,31 +85,31 @@ pub enum TlsProblem {
     Failed(String),
 }
 
-/// A typed error of the server.
+/// A typed error returned by the server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}: {message}", self.name())]
 pub struct Refusal {
-    /// On the wire; may be newer than [`Code`] knows.
+    /// The numeric error code. It may be newer than the codes in [`Code`].
     pub number: u32,
-    /// For people.
+    /// A human-readable description.
     pub message: String,
-    /// When trying again makes sense; zero: not as it is.
+    /// How long to wait before retrying. Zero means the request should not be retried unchanged.
     pub retry_after: Duration,
 }
 
 impl Refusal {
-    /// The code, if this side knows it.
+    /// The error code, if this client knows it.
     pub fn code(&self) -> Option<Code> {
         Code::from_number(self.number)
     }
 
-    /// Its name in documents.
+    /// The code's documented name.
     pub fn name(&self) -> &'static str {
         self.code().map_or("error", Code::name)
     }
 
-    /// Whether the refusal is of the moment: the message may be sent again, under the same id, in a new epoch. Who writes too fast for a group's
-    /// slow mode writes a new one.
+    /// Whether the refusal is temporary, so the message may be resent with the same id in a new epoch. A refusal by a
+    /// group's slow mode does not count: the user must send a new message.
     pub fn is_of_the_moment(&self) -> bool {
         (400..500).contains(&self.number) || (!self.retry_after.is_zero() && self.code() != Some(Code::SlowMode))
     }

@@ -1,4 +1,4 @@
-//! What a session tells its owner, and how far the owner has come.
+//! Session events, and the application's progress in consuming them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,69 +10,70 @@ use serde::{Deserialize, Serialize};
 use super::{Conversation, Error, Receipt, Record, Refusal, Step, User};
 use crate::wire::proto;
 
-/// Something that happened to a session.
+/// An event that a session delivers to the application.
 #[derive(Clone, Debug, PartialEq)]
 #[expect(clippy::large_enum_variant, reason = "nearly all of them are records")]
 pub enum Event {
-    /// A record: within a conversation in order of seq_id, each once, none left out.
+    /// A record. Within a conversation, records arrive in seq_id order, without duplicates or gaps.
     Record(Record),
-    /// A conversation's row changed; never older than one given before.
+    /// A conversation's row changed. It is never older than a row delivered earlier.
     Row(Box<Conversation>),
-    /// How far somebody has received and read.
+    /// A user's delivered and read positions.
     Receipt(Receipt),
-    /// Everything before this event tells the device up to here.
+    /// A session cursor step. The preceding events bring the device up to this position.
     Told(Step),
-    /// Everything that was stored before this connection stood has been given.
+    /// Everything stored before this connection was established has been delivered.
     CaughtUp,
-    /// The server's log went back to an earlier state: discard conversations that are not listed, and records above these.
+    /// The server's log was rolled back. Discard conversations that are not in `keep`, and records above the listed
+    /// seq_ids.
     Reset {
-        /// The history that steps belong to from here on.
+        /// The history id that cursor steps belong to from now on.
         history: Bytes,
-        /// What may be kept.
+        /// The conversations to keep, each with its last valid seq_id.
         keep: Vec<(ConversationId, SeqId)>,
     },
-    /// A connection stands.
+    /// A connection is established.
     Online {
-        /// Who is signed in.
+        /// The signed-in user.
         user: User,
-        /// The history that steps belong to.
+        /// The history id that cursor steps belong to.
         history: Bytes,
     },
-    /// The connection ended; another is tried by itself.
+    /// The connection closed. The session reconnects automatically.
     Offline {
-        /// Why.
+        /// The cause.
         error: Error,
-        /// When.
+        /// Delay until the next attempt.
         retry_in: Duration,
     },
-    /// For some time the server has taken nothing of what was sent; it goes again by itself.
+    /// The server has accepted no messages for some time. The session resends them automatically.
     Stalled(Refusal),
     /// The server is about to stop.
     Draining {
-        /// For people.
+        /// A human-readable reason.
         reason: String,
     },
 }
 
-/// How far the owner of a session has taken its events: what to keep across a restart of the process.
+/// The application's position in a session's events. Persist it across process restarts.
 ///
-/// [`Progress::note`] every event once it is dealt with; a session started from the result gives each record once more
-/// at most if the process died in between, and never skips one.
+/// Call [`Progress::note`] for each event after handling it. A session resumed from the result never skips a record. If
+/// the process died between the two steps, it delivers the record at most once more.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    /// The history that the steps belong to, hexadecimal.
+    /// The history id that the steps belong to, in hexadecimal.
     #[serde(default)]
     pub history: String,
     /// The session cursor.
     #[serde(default)]
     pub steps: BTreeMap<u32, u64>,
-    /// The last record taken of each conversation.
+    /// The seq_id of the last record handled in each conversation.
     #[serde(default)]
     pub conversations: BTreeMap<String, u64>,
 }
 
 impl Progress {
-    /// Takes an event into account.
+    /// Records that an event has been handled.
     pub fn note(&mut self, event: &Event) {
         match event {
             Event::Record(record) => self.note_record(record.conversation, record.seq_id),
@@ -85,18 +86,18 @@ impl Progress {
         }
     }
 
-    /// A record was taken.
+    /// Notes that a record has been handled.
     pub fn note_record(&mut self, conversation: ConversationId, seq: SeqId) {
         let last = self.conversations.entry(conversation.to_string()).or_default();
         *last = seq.0.max(*last);
     }
 
-    /// The last record taken of a conversation; 0: none.
+    /// The seq_id of the last record handled in a conversation, or 0 if there is none.
     pub fn last(&self, conversation: ConversationId) -> SeqId {
         SeqId(self.conversations.get(&conversation.to_string()).copied().unwrap_or(0))
     }
 
-    /// The session cursor as the server gave it; `None`: nothing was ever told.
+    /// The session cursor as received from the server, or `None` if none has been received.
     pub fn cursor(&self) -> Option<proto::Cursor> {
         let history = unhex(&self.history).filter(|history| !history.is_empty())?;
         let step = |(&slot, &value): (&u32, &u64)| proto::CursorStep { slot, value };
@@ -115,12 +116,12 @@ impl Progress {
     }
 }
 
-/// Bytes as hexadecimal digits.
+/// Encodes bytes as hexadecimal.
 pub(super) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The bytes of hexadecimal digits.
+/// Decodes hexadecimal.
 pub(super) fn unhex(digits: &str) -> Option<Vec<u8>> {
     if !digits.len().is_multiple_of(2) || !digits.is_ascii() {
         return None;

@@ -1,4 +1,4 @@
-//! Reading an export of a node: a cut of all shards as files.
+//! Reading a node's export: a consistent snapshot of all shards, as files.
 
 use std::time::Duration;
 
@@ -11,48 +11,48 @@ use super::{Connection, Error};
 use crate::wire::operation::Operation;
 use crate::wire::proto;
 
-/// How long to wait before asking again whether segments are made.
+/// Polling interval while the export's segments are being written.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// A cut of all shards of a node, and the files that hold it. The node keeps them until the export is closed, or idle for
-/// 5 minutes.
+/// A consistent snapshot of all of a node's shards, and the files that hold it. The node keeps the files until the
+/// export is closed or has been idle for 5 minutes.
 #[derive(Clone, Debug)]
 pub struct Exported {
     /// Its number on the node.
     pub export: u64,
-    /// The cluster's history.
+    /// The cluster's history id.
     pub history: HistoryId,
-    /// Whether `--dev` made the node.
+    /// Whether the node was created with `--dev`.
     pub dev: bool,
-    /// Up to where each shard is in it.
+    /// Each shard's position in the snapshot.
     pub shards: Vec<ExportShard>,
-    /// Of all shards.
+    /// The files of all shards.
     pub files: Vec<ExportFile>,
 }
 
-/// Up to where a shard is in an export.
+/// A shard's position in an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExportShard {
     /// The shard.
     pub shard: ShardId,
     /// Its last entry.
     pub upto: LogIndex,
-    /// The log time there.
+    /// The log time of that entry.
     pub log_time: TimeMs,
 }
 
 /// A file of an export.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExportFile {
-    /// Where it lies in a data directory.
+    /// Its path within a data directory.
     pub path: String,
     /// Its length.
     pub bytes: u64,
 }
 
 impl Connection {
-    /// Cuts all shards at one moment and waits until it is in files, at most `limit`. With `every_shard` also those are sealed in which
-    /// nothing has happened since they were sealed last: the last entry of each is of the cut's time then.
+    /// Takes a consistent snapshot of all shards and waits up to `limit` for its files. With `every_shard`, shards that
+    /// are unchanged since their last seal are sealed too, so each shard's last entry has the snapshot's time.
     pub async fn open_export(&self, every_shard: bool, limit: Duration) -> Result<Exported, Error> {
         let opened: proto::OpenedExport = self.call(Operation::OpenExport, &proto::OpenExport { every_shard }).await?;
         let listed = tokio::time::timeout(limit, self.list_export(opened.export)).await;
@@ -79,15 +79,15 @@ impl Connection {
         Ok(exported)
     }
 
-    /// Bytes of a file of an export from `offset` on; fewer than asked for come at any time, none only at its end.
+    /// Reads an export file at `offset`. Any read may be short, but only a read at the end of the file is empty.
     pub async fn read_export(&self, export: u64, path: &str, offset: u64, bytes: usize) -> Result<Bytes, Error> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         let body = proto::ReadExport { export, path: path.into(), offset, bytes };
         Ok(self.call::<proto::ExportPiece>(Operation::ReadExport, &body).await?.bytes)
     }
 
-    /// Committed entries of a shard's log above `after` up to `upto`, in order, from the first on, about `bytes` of them; none if the node no
-    /// longer has the first.
+    /// Reads about `bytes` of a shard's committed entries in order, starting just after `after` and ending no later
+    /// than `upto`. Returns none if the node no longer has the first one.
     pub async fn read_entries(
         &self,
         shard: ShardId,
@@ -106,7 +106,7 @@ impl Connection {
         indexes.zip(read.entries).map(|(index, read)| entry(index, read)).collect()
     }
 
-    /// The node need not keep an export any longer.
+    /// Lets the node release an export.
     pub async fn close_export(&self, export: u64) -> Result<(), Error> {
         self.call::<proto::ClosedExport>(Operation::CloseExport, &proto::CloseExport { export }).await.map(drop)
     }
@@ -119,7 +119,7 @@ fn entry(index: LogIndex, read: proto::LogEntry) -> Result<Entry, Error> {
         2 => EntryKind::Membership,
         other => return Err(Error::Protocol(format!("an entry of kind {other}"))),
     };
-    // A term has one leader at most: the log does not say who it was.
+    // A term has at most one leader, and the log does not record which node it was.
     let id = LogId { term: Term(read.term), leader: NodeId(0), index };
     Ok(Entry { id, kind, payload: read.payload })
 }

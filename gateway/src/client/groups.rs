@@ -1,4 +1,4 @@
-//! Groups: who is in them, what they say, and their rules.
+//! Group operations: membership, announcements and settings.
 
 use std::time::Duration;
 
@@ -14,76 +14,76 @@ use crate::wire::operation::Operation;
 use crate::wire::proto;
 use crate::wire::proto::group_edited::What;
 
-/// A group as this user may know it.
+/// A group's details, as visible to this user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupInfo {
-    /// Its name and rules: all of them are given.
+    /// Its name and settings. Every field is set.
     pub set: GroupSet,
-    /// What is announced; told to members.
+    /// The announcement. Only members receive it.
     pub announcement: String,
     /// Its owner.
     pub owner: UserId,
-    /// Members now.
+    /// Current number of members.
     pub member_count: u32,
-    /// What this user is in it: 1 owner, 2 admin, 3 member, 0 none of them.
+    /// This user's role: 1 owner, 2 admin, 3 member, 0 not a member.
     pub role: u32,
-    /// Only owner and admins write before this time.
+    /// Until this time, only the owner and admins may write.
     pub muted_until: TimeMs,
-    /// Who may not write, and until when. Owner and admins are told of all.
+    /// Muted users, and when each mute ends. Only the owner and admins receive the full list.
     pub muted: Vec<(UserId, TimeMs)>,
-    /// Who is invited, or asks to join. Owner and admins are told of all.
+    /// Pending invitations and join requests. Only the owner and admins receive the full list.
     pub pending: Vec<GroupPending>,
-    /// Whether it is at its end.
+    /// Whether the group has been dissolved.
     pub is_dissolved: bool,
-    /// Messages that are kept in sight, in their order.
+    /// Pinned messages, in order.
     pub pins: Vec<GroupPin>,
-    /// By which users join. Owner and admins are told.
+    /// Join links. Only the owner and admins receive them.
     pub links: Vec<GroupLink>,
-    /// The record of the announcement, by which it is confirmed; 0: there is nothing to confirm.
+    /// The seq_id of the announcement's record, used to confirm it. 0 if there is nothing to confirm.
     pub announced: SeqId,
-    /// So many members have confirmed it.
+    /// Number of members who have confirmed the announcement.
     pub confirmed: u32,
-    /// Whether this user has.
+    /// Whether this user has confirmed it.
     pub has_confirmed: bool,
 }
 
 /// A link by which users join a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupLink {
-    /// Its name; the link itself was told only to who has made it.
+    /// The link's id. The link itself was returned only to its creator.
     pub id: LinkId,
-    /// Who that is.
+    /// Its creator.
     pub by: UserId,
-    /// It is over then.
+    /// Expiry time.
     pub until: TimeMs,
-    /// So many may still join by it.
+    /// Remaining number of uses.
     pub uses: u32,
 }
 
-/// A message that a group keeps in sight.
+/// A pinned message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupPin {
-    /// Its place.
+    /// The message's seq_id.
     pub seq: SeqId,
-    /// Who has pinned it.
+    /// The user who pinned it.
     pub by: UserId,
-    /// Since when.
+    /// When the invitation or request was made.
     pub since: TimeMs,
 }
 
-/// Somebody who is invited to a group, or asks to join it.
+/// A pending invitation or join request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupPending {
-    /// Who.
+    /// The user who would join.
     pub user: UserId,
-    /// Who invited; `None`: nobody, the user asks.
+    /// The inviter, or `None` for a join request.
     pub invited_by: Option<UserId>,
-    /// Since when.
+    /// When the invitation or request was made.
     pub since: TimeMs,
 }
 
 impl Connection {
-    /// Creates a group. Repeated under the same `request` it is the same group.
+    /// Creates a group. A retry with the same `request` id returns the same group.
     pub async fn create_group(&self, name: &str, members: &[UserId], request: ClientMsgId) -> Result<Group, Error> {
         let (members, request_id) = (numbers(members), request_bytes(request));
         self.change(Operation::CreateGroup, &proto::CreateGroup { name: name.into(), members, request_id }).await
@@ -126,7 +126,7 @@ impl Connection {
         self.change(Operation::LeaveGroup, &proto::LeaveGroup { conversation, request_id }).await
     }
 
-    /// A page of a group's members; of one role, by its number, or of all (0).
+    /// Lists a page of a group's members. `role` selects one role by number, or all roles if 0.
     pub async fn list_members(
         &self,
         group: ConversationId,
@@ -143,8 +143,8 @@ impl Connection {
         Ok(self.call::<proto::MemberList>(Operation::ListMembers, &body).await?.into())
     }
 
-    /// Changes something of a group beside its members, or asks to join it; of a 1:1 how long its messages last. Repeated under the same
-    /// `request` it is the same change.
+    /// Changes a group in a way other than adding or removing members, or requests to join it. For a 1:1, sets the
+    /// message lifetime. Retrying with the same `request` id is idempotent.
     pub async fn edit_group(
         &self,
         group: ConversationId,
@@ -206,7 +206,7 @@ impl Connection {
         }
     }
 
-    /// Makes a link by which so many may join until then; gives it, and its name in lists.
+    /// Creates a join link that is valid for `uses` joins or until `until`. Returns the link and its id.
     pub async fn make_link(
         &self,
         group: ConversationId,
@@ -220,13 +220,13 @@ impl Connection {
         Ok((made.link, link_id(&made.link_id)?))
     }
 
-    /// Joins the group that a link is of.
+    /// Joins a group through a join link.
     pub async fn join_by_link(&self, link: &str, request: ClientMsgId) -> Result<Group, Error> {
         let (request_id, link) = (request_bytes(request), link.to_owned());
         self.change(Operation::JoinGroup, &proto::JoinGroup { request_id, link, ..Default::default() }).await
     }
 
-    /// Accepts or declines an invitation; declining takes back a request of one's own.
+    /// Accepts or declines an invitation. Declining also withdraws the user's own join request.
     pub async fn answer_invitation(
         &self,
         group: ConversationId,
@@ -237,7 +237,7 @@ impl Connection {
         self.change(Operation::AnswerInvitation, &proto::AnswerInvitation { conversation, accept, request_id }).await
     }
 
-    /// Lets in users who have asked.
+    /// Approves join requests.
     pub async fn approve_members(
         &self,
         group: ConversationId,
@@ -249,13 +249,14 @@ impl Connection {
         self.change(Operation::ApproveMembers, &body).await
     }
 
-    /// Confirms that the user has read what a group announces, by its record.
+    /// Confirms that the user has read the announcement in record `seq`.
     pub async fn confirm_announcement(&self, group: ConversationId, seq: SeqId) -> Result<(), Error> {
         let body = proto::ConfirmAnnouncement { conversation: conversation_bytes(group), seq_id: seq.0 };
         self.call::<proto::ConfirmReply>(Operation::ConfirmAnnouncement, &body).await.map(drop)
     }
 
-    /// A page of those who have confirmed it, or (`without`) who have not, and where the next one begins.
+    /// Lists a page of the members who have confirmed the announcement or, with `without`, who have not. Also returns
+    /// the next page's cursor.
     pub async fn list_confirmed(
         &self,
         group: ConversationId,
@@ -270,7 +271,7 @@ impl Connection {
         Ok((users, Some(UserId(list.next_after)).filter(|next| next.0 != 0)))
     }
 
-    /// What a group says.
+    /// Fetches a group's details.
     pub async fn group(&self, group: ConversationId) -> Result<GroupInfo, Error> {
         let body = proto::GetGroup { conversation: conversation_bytes(group) };
         self.call::<proto::GroupInfo>(Operation::GetGroup, &body).await?.try_into()

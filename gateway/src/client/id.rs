@@ -1,23 +1,23 @@
-//! Ids of messages: UUIDv7 by the server's clock, so that a wrong clock here is never `clock_skew` there.
+//! Message ids: UUIDv7s based on the server's clock, so a wrong local clock never causes a `clock_skew` error.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use logstore::id::{ClientMsgId, TimeMs};
 use uuid::{NoContext, Timestamp, Uuid};
 
-/// How far this machine's clock is off the server's.
+/// The offset between the local clock and the server's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MessageClock {
     offset_ms: i64,
 }
 
 impl MessageClock {
-    /// The correction that makes `here` the server's time.
+    /// Computes the offset from simultaneous readings of the server's clock and the local one (`here`).
     pub fn new(server: TimeMs, here: SystemTime) -> MessageClock {
         MessageClock { offset_ms: server.0 as i64 - unix_ms(here) as i64 }
     }
 
-    /// The server's time when this machine's clock says `here`.
+    /// Converts the local time `here` to server time.
     pub fn server_time(self, here: SystemTime) -> TimeMs {
         TimeMs(unix_ms(here).saturating_add_signed(self.offset_ms))
     }

@@ -1,14 +1,16 @@
-//! The rules of receiving, without IO: what comes over connections, in whatever order and however often, goes on to
-//! the owner in order of seq_id, each record once, none left out.
+//! The client's receive logic, without I/O. Records may arrive in any order and more than once. The application gets
+//! them in seq_id order, without duplicates or gaps.
 //!
-//! What always holds:
-//! - a record is handed on only when its predecessor was, or is known not to be visible to this user;
-//! - the session cursor never passes a record that is not handed on ([`Event::Told`] follows the records it tells);
-//! - a row older than one held is ignored;
-//! - what is held back is bounded: beyond, it is dropped and read again from the server's history.
+//! Invariants:
 //!
-//! Holes are due for filling only after a grace, because most are no holes: the ack of an own message and the push of
-//! its predecessor travel apart. Time is an argument (milliseconds on any steady clock).
+//! - A record is delivered only after its predecessor was delivered or is known to be invisible to this user.
+//! - The session cursor never passes an undelivered record ([`Event::Told`] follows the records it covers).
+//! - A conversation row older than the current one is ignored.
+//! - The number of held-back records is bounded. Beyond the bound, they are dropped and read again from the server.
+//!
+//! A gap ("hole") is filled only after a grace period, because most close by themselves: the ack of the device's own
+//! message and the push of its predecessor travel separately. Time is passed in, as milliseconds on any monotonic
+//! clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,74 +26,75 @@ mod thread;
 
 use thread::{Hole, Thread};
 
-/// Widest range of one fill: far below what servers refuse as absurd.
+/// Maximum range of one gap read. Far below the size that servers reject.
 const FILL_RECORDS_MAX: u64 = 10_000;
-/// Time given to records that are on their way before a hole is filled by a read.
+/// How long to wait for in-flight records before filling a gap with a history read.
 pub const HOLE_GRACE_MS: u64 = 100;
-/// Time given to a server that does not know yet what it must know.
+/// Retry delay when the server is lagging and does not have the records yet.
 pub const BEHIND_RETRY_MS: u64 = 200;
-/// Reads of one hole that told nothing new before the connection is given up.
+/// Number of reads of one gap that may make no progress before the connection is abandoned.
 pub const BEHIND_RETRIES_MAX: u32 = 25;
-/// Records read of a conversation whose newest should have come and did not.
+/// Number of recent records to read when a conversation's newest records were expected but did not arrive.
 const NEWEST_RECORDS: u64 = 200;
 
-/// What is wanted of the time before the connection.
+/// Selects which records from before the connection are delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Backlog {
-    /// Nothing of conversations that are new here: their rows, and records from now on. What [`Progress`] knows is completed.
+    /// For conversations new to this device, only their rows and future records. Conversations in [`Progress`] are
+    /// caught up in full.
     Skip,
-    /// What was missed since the cursor; of conversations that are new here, the newest.
+    /// Everything missed since the cursor. For conversations new to this device, the newest records.
     Newest,
     /// Everything this user may see.
     All,
 }
 
-/// A range of history that is wanted.
+/// A range of history to read in order to fill a gap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fill {
-    /// Of which conversation.
+    /// The conversation.
     pub conversation: ConversationId,
-    /// First missing.
+    /// The first missing record.
     pub from: SeqId,
-    /// Last missing.
+    /// The last missing record.
     pub to: SeqId,
-    /// The connection it was wanted on; an answer of an earlier one is ignored.
+    /// Identifies the connection that requested it. Responses from earlier connections are ignored.
     generation: u64,
 }
 
-/// The server keeps answering less than it has already told of.
+/// The server repeatedly fails to return records that it has already reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the server does not have records {from} to {to} of {conversation}, of which it told")]
 pub struct StillBehind {
-    /// Of which conversation.
+    /// The conversation.
     pub conversation: ConversationId,
-    /// First missing.
+    /// The first missing record.
     pub from: SeqId,
-    /// Last missing.
+    /// The last missing record.
     pub to: SeqId,
 }
 
-/// What a device has received.
+/// A device's receive state.
 pub struct Inbox {
     backlog: Backlog,
     user: UserId,
     history: Bytes,
     slots: BTreeMap<u32, Slot>,
     threads: HashMap<ConversationId, Thread>,
-    /// Holes in the order in which they are to be filled.
+    /// Gaps, ordered by when they are due to be filled.
     due: BTreeSet<(u64, ConversationId)>,
     holes: usize,
     held: usize,
     held_max: usize,
-    /// Own messages of conversations of which this connection has not told yet.
+    /// The device's own messages in conversations that this connection has not reported yet.
     early: Vec<Record>,
     attach: Attach,
-    /// `CaughtUp` was said once.
+    /// Whether `CaughtUp` has been emitted at least once.
     past_is_over: bool,
     generation: u64,
 }
 
-/// Where this connection is in telling what was before it.
+/// This connection's progress through catch-up.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Attach {
     Telling,
@@ -101,17 +104,17 @@ enum Attach {
 
 #[derive(Default)]
 struct Slot {
-    /// Handed on up to here.
+    /// Delivered to the application up to here.
     told: u64,
     /// Received up to here.
     seen: u64,
     holes: usize,
-    /// Conversations whose rows came with this connection, with the first record they show.
+    /// Conversations whose rows arrived on this connection, each with its first visible seq_id.
     rows: Vec<(ConversationId, u64)>,
 }
 
 impl Inbox {
-    /// Begins where `progress` ends; holds back `held_max` records at most.
+    /// Resumes from `progress`. Holds back at most `held_max` records.
     pub fn new(backlog: Backlog, progress: &Progress, held_max: usize) -> Inbox {
         let mut inbox = Inbox {
             backlog,
@@ -139,7 +142,7 @@ impl Inbox {
         inbox
     }
 
-    /// The session cursor for the next `hello`; `None`: nothing was ever told.
+    /// The session cursor for the next `hello`, or `None` if none has been received.
     pub fn cursor(&self) -> Option<proto::Cursor> {
         if self.history.is_empty() {
             return None;
@@ -148,7 +151,7 @@ impl Inbox {
         Some(proto::Cursor { history: self.history.clone(), steps: self.slots.iter().map(step).collect() })
     }
 
-    /// A new connection stands: what was held is forgotten, because everything above the cursor comes again.
+    /// Handles a new connection. Held records are dropped, because everything above the cursor will be sent again.
     pub fn connected(&mut self, user: UserId, history: &Bytes) {
         self.user = user;
         self.generation += 1;
@@ -160,7 +163,7 @@ impl Inbox {
         }
     }
 
-    /// Records came, and with them the device is told up to `step`.
+    /// Handles pushed records, which bring the device up to `step`.
     pub fn deliver(&mut self, records: Vec<Record>, step: Option<Step>, now_ms: u64, out: &mut Vec<Event>) {
         let slot = step.map(|step| step.slot);
         for record in records {
@@ -172,7 +175,7 @@ impl Inbox {
         self.announce(out);
     }
 
-    /// A message of this device was stored.
+    /// Handles the ack of one of this device's messages.
     pub fn sent(&mut self, record: Record, now_ms: u64, out: &mut Vec<Event>) {
         if self.attach == Attach::Telling && !self.threads.contains_key(&record.conversation) {
             self.early.push(record);
@@ -182,7 +185,7 @@ impl Inbox {
         self.announce(out);
     }
 
-    /// Rows that changed since the cursor, before anything live of their slot.
+    /// Handles the rows that changed since the cursor. They precede any live records of their slot.
     pub fn attached(&mut self, rows: Vec<Conversation>, slot: u32, out: &mut Vec<Event>) {
         for row in rows {
             if self.take_row(&row, slot) {
@@ -191,7 +194,7 @@ impl Inbox {
         }
     }
 
-    /// Everything up to `step` has been sent; `all`: of every slot.
+    /// Handles the end of a slot's catch-up at `step`. `all` means that every slot has caught up.
     pub fn caught_up(&mut self, step: Step, all: bool, now_ms: u64, out: &mut Vec<Event>) {
         let rows = std::mem::take(&mut self.slots.entry(step.slot).or_default().rows);
         for (conversation, visible_from) in rows {
@@ -207,7 +210,7 @@ impl Inbox {
         self.announce(out);
     }
 
-    /// The cursor belonged to another history.
+    /// Handles a cursor reset: the cursor belonged to another history.
     pub fn reset(&mut self, history: Bytes, forks: Vec<(ConversationId, SeqId)>, out: &mut Vec<Event>) {
         self.forget_held();
         self.generation += 1;
@@ -224,12 +227,12 @@ impl Inbox {
         out.push(Event::Reset { history: self.history.clone(), keep: forks });
     }
 
-    /// When the next hole is due.
+    /// When the next gap is due to be filled.
     pub fn next_due_ms(&self) -> Option<u64> {
         self.due.first().map(|&(due_ms, _)| due_ms)
     }
 
-    /// A range to read now, if a hole is due.
+    /// Returns a range to read now, if a gap is due.
     pub fn take_fill(&mut self, now_ms: u64) -> Option<Fill> {
         let &(due_ms, conversation) = self.due.first()?;
         if due_ms > now_ms {
@@ -237,14 +240,16 @@ impl Inbox {
         }
         self.due.pop_first();
         let thread = self.threads.get_mut(&conversation)?;
-        // What a wider hole has beyond is asked for next.
+        // The rest of a wider gap is requested next.
         let (from, to) = (thread.next, thread.missing_upto().min(thread.next + FILL_RECORDS_MAX - 1));
         thread.hole.as_mut()?.filling = true;
         Some(Fill { conversation, from: SeqId(from), to: SeqId(to), generation: self.generation })
     }
 
-    /// The answer to a fill. A page that ends early is asked on; absent records inside a complete page are not
-    /// visible; a head below what was told of is a server that is behind, and is asked again.
+    /// Handles the response to a gap read.
+    ///
+    /// A partial page is continued with another read. Records absent from a complete page are invisible to the user. A
+    /// head below the reported records means the server is lagging, so the read is retried.
     pub fn filled(
         &mut self,
         fill: Fill,
@@ -280,14 +285,14 @@ impl Inbox {
         result
     }
 
-    /// The server will never show what a fill asked for (no longer a member).
+    /// Skips a range that the server will never return, because the user is no longer a member.
     pub fn invisible(&mut self, fill: Fill, now_ms: u64, out: &mut Vec<Event>) {
         let nothing = HistoryPage { records: Vec::new(), head: fill.to, next_from: None };
-        // A complete page is never behind.
+        // A complete page never counts as lagging.
         let _ = self.filled(fill, nothing, now_ms, out);
     }
 
-    /// A fill got no answer; it is due again.
+    /// Reschedules a gap read that got no response.
     pub fn unanswered(&mut self, fill: Fill, now_ms: u64, out: &mut Vec<Event>) {
         if fill.generation == self.generation {
             self.settle_hole(fill.conversation, true, now_ms + BEHIND_RETRY_MS, out);
@@ -319,8 +324,8 @@ impl Inbox {
         self.hold(record, now_ms);
     }
 
-    /// Where a conversation begins of which nothing was told before `record`: while the connection tells what was,
-    /// the first that comes; later it is new, and all of it is wanted, or what is from this user's joining on.
+    /// Chooses the starting seq_id of a conversation first seen through `record`. During catch-up, that is the first
+    /// record to arrive. Afterwards the conversation is new, so it starts at the beginning or where this user joined.
     fn first_of_new_thread(&self, record: &Record) -> u64 {
         let joins = record.membership.as_ref().is_some_and(|change| change.joined.contains(&self.user));
         match (self.backlog, self.attach) {
@@ -331,7 +336,7 @@ impl Inbox {
         }
     }
 
-    /// Whether the past that was to be skipped is over: what begins now is wanted from its beginning.
+    /// Whether the initial backlog has been skipped, so that new conversations are delivered from their beginning.
     fn skips_no_more(&self) -> bool {
         matches!(self.backlog, Backlog::Skip) && self.past_is_over
     }
@@ -342,7 +347,7 @@ impl Inbox {
         let room = self.held < self.held_max;
         let Some(hole) = self.threads.get_mut(&conversation).and_then(|thread| thread.hole.as_mut()) else { return };
         if !room {
-            // The head is noted: the fill reads what is dropped here.
+            // The head has been recorded, so the gap read will fetch the records dropped here.
             self.held -= hole.held.len();
             hole.held.clear();
         } else if hole.held.insert(record.seq_id.0, record).is_none() {
@@ -350,7 +355,7 @@ impl Inbox {
         }
     }
 
-    /// The row, unless one as new is held.
+    /// Accepts a conversation row, unless a newer one has been received.
     fn take_row(&mut self, row: &Conversation, slot: u32) -> bool {
         let is_new = !self.threads.contains_key(&row.conversation);
         let thread = self.threads.entry(row.conversation).or_default();
@@ -362,7 +367,8 @@ impl Inbox {
         thread.belong_to(slot, &mut self.slots);
         match self.backlog {
             Backlog::Skip if is_new && !self.past_is_over => thread.next = row.head.0 + 1,
-            // Skipping, it began while this device was away: none of it is the past that was to be skipped.
+            // With `Skip`, the conversation began while this device was offline, so it is not part of the skipped
+            // backlog.
             Backlog::Skip | Backlog::All if is_new => thread.next = row.visible_from.0.max(1),
             _ => {}
         }
@@ -370,7 +376,8 @@ impl Inbox {
         true
     }
 
-    /// Whatever a row promised must be here now; what is not is a hole, also when nothing follows it.
+    /// Expects all records up to the row's head to have arrived. Missing ones are a gap, even if no record follows
+    /// them.
     fn expect_head(&mut self, conversation: ConversationId, visible_from: u64, now_ms: u64) {
         let Some(thread) = self.threads.get_mut(&conversation) else { return };
         if thread.next == 0 {
@@ -394,8 +401,8 @@ impl Inbox {
         }
     }
 
-    /// Hands on what is held and follows; then the hole is closed, or due again at `due_ms`, unless a read of it is
-    /// under way (`read_ended`: it was until now).
+    /// Delivers held records that are now in sequence. Then closes the gap, or reschedules it for `due_ms` unless a
+    /// read is in flight. `read_ended` means that its read has just finished.
     fn settle_hole(&mut self, conversation: ConversationId, read_ended: bool, due_ms: u64, out: &mut Vec<Event>) {
         let Some(thread) = self.threads.get_mut(&conversation) else { return };
         let Some(mut hole) = thread.hole.take() else { return };
@@ -448,7 +455,7 @@ impl Inbox {
         self.tell(step.slot, out);
     }
 
-    /// Moves a slot's cursor to what was received, if all of it was handed on.
+    /// Advances a slot's cursor to the received position, if everything received has been delivered.
     fn tell(&mut self, slot: u32, out: &mut Vec<Event>) {
         let Some(at) = self.slots.get_mut(&slot) else { return };
         if at.holes == 0 && at.told < at.seen {

@@ -9,35 +9,36 @@ use crate::wire::frame::CLIENT_FRAME_BYTES_MAX;
 use crate::wire::operation::Operation;
 use crate::wire::proto;
 
-/// What is there of what is to be imported.
+/// The items of an import that already exist in the cluster.
 #[derive(Clone, Debug, Default)]
 pub struct ImportLook {
-    /// Accounts that are there, by id.
+    /// Existing accounts, looked up by id.
     pub users: Vec<User>,
-    /// Names that are taken, with whose they are.
+    /// Names that are taken, with their owners.
     pub names: Vec<User>,
-    /// Conversations that are there.
+    /// Existing conversations.
     pub conversations: Vec<ImportPlace>,
 }
 
-/// A conversation that is there.
+/// The state of an existing conversation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ImportPlace {
-    /// Which.
+    /// The conversation.
     pub conversation: ConversationId,
     /// Its newest record; 0: none.
     pub last_seq: SeqId,
-    /// Whether nothing was ever in it, and nothing is being imported into it.
+    /// Whether it has never had records and no import into it is in progress.
     pub is_empty: bool,
-    /// The import that it is of, and whether that is over.
+    /// The import it belongs to, and whether that import has finished.
     pub import: Option<(ImportId, bool)>,
 }
 
-/// Bytes of steps in one request: what is around them fits beside.
+/// Maximum bytes of import steps in one request. Leaves room for the framing.
 pub const IMPORT_BYTES_MAX: usize = CLIENT_FRAME_BYTES_MAX - 256;
 
 impl Connection {
-    /// Takes steps of an import, at most [`IMPORT_BYTES_MAX`] of them; gives those that were refused, with their places.
+    /// Submits import steps, at most [`IMPORT_BYTES_MAX`] bytes of them. Returns the refused steps' positions and
+    /// reasons.
     pub async fn import(&self, steps: Vec<Import>) -> Result<Vec<(usize, Refusal)>, Error> {
         let commands = steps.into_iter().map(|step| Command::Import(Box::new(step))).collect();
         let batch = Batch { time: TimeMs(0), commands }.encode();
@@ -45,7 +46,7 @@ impl Connection {
         Ok(refusals(done.refusals))
     }
 
-    /// What is there of these accounts, names and conversations: 1,000 at most.
+    /// Checks which of these accounts, names and conversations exist. Accepts at most 1,000.
     pub async fn look_import(
         &self,
         users: &[UserId],

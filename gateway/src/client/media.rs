@@ -1,4 +1,4 @@
-//! Media: announcing an upload, asking for a download, and the transfers themselves, which go past the connection.
+//! Media uploads and downloads. They are requested over the connection, and the bytes travel separately over HTTP.
 
 use std::io::SeekFrom;
 use std::path::Path;
@@ -24,22 +24,23 @@ use crate::wire::operation::Operation;
 use crate::wire::proto;
 
 const LENGTH: &str = "content-length";
-/// What is read at once.
+/// Size of each read.
 const PIECE_BYTES: usize = 256 << 10;
-/// For a store to take a connection.
+/// Timeout for connecting to the media store.
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);
-/// A transfer of which nothing comes for so long is over.
+/// A transfer fails after this long without data.
 const SILENT_FOR: Duration = Duration::from_secs(60);
-/// After a cut it is asked so often how much is there, each time after twice the pause: half a minute, in which a telephone finds another network.
+/// Number of attempts to query the upload offset after an interruption. The delay doubles each time, for a total of
+/// half a minute: enough for a phone to find another network.
 const LOOKS: u32 = 6;
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
-/// So many cuts in a row that bring nothing are the last ones.
+/// An upload is abandoned after this many consecutive interruptions without progress.
 const CUTS_IN_VAIN: u32 = 3;
-/// Of what a store says when it refuses.
+/// Maximum length kept of a store's error response.
 const COMPLAINT_BYTES: usize = 1000;
 
 impl Connection {
-    /// Announces an upload. Repeated under the same `request` it is the same media.
+    /// Requests an upload. A retry with the same `request` id returns the same media id.
     pub async fn create_media(&self, about: &MediaAbout, request: ClientMsgId) -> Result<Upload, Error> {
         let body = proto::CreateMedia {
             conversation: conversation_bytes(about.conversation),
@@ -53,7 +54,7 @@ impl Connection {
         Ok(Upload { media: MediaId(reply.media), request: signed(reply.request)? })
     }
 
-    /// Asks how to download something, because of a message of this conversation, or of any.
+    /// Requests a download. Access is granted through a message in conversation `by`, or in any conversation if `None`.
     pub async fn get_media(&self, media: MediaId, by: Option<ConversationId>) -> Result<Download, Error> {
         let conversation = by.map_or_else(Bytes::new, conversation_bytes);
         let reply: proto::Media =
@@ -81,7 +82,7 @@ fn signed(request: Option<proto::SignedRequest>) -> Result<SignedRequest, Error>
     Ok(SignedRequest { method, url: request.url, headers, expires: TimeMs(request.expires_ms) })
 }
 
-/// The bytes that there are to read, and the SHA-256 of them: what an upload is announced by.
+/// Reads `from` to the end and returns its size and SHA-256, which are needed to request an upload.
 pub async fn sha256_of(mut from: impl AsyncRead + Unpin) -> std::io::Result<(u64, [u8; 32])> {
     let (mut seen, mut size, mut piece) = (Context::new(&SHA256), 0, vec![0; PIECE_BYTES]);
     loop {
@@ -98,16 +99,17 @@ pub async fn sha256_of(mut from: impl AsyncRead + Unpin) -> std::io::Result<(u64
     Ok((size, hash))
 }
 
-/// Makes signed requests.
+/// An HTTP client for signed upload and download requests.
 #[derive(Clone, Debug)]
 pub struct Transfers {
     http: reqwest::Client,
 }
 
 impl Transfers {
-    /// Over TLS it trusts what this machine trusts, and the certificates in a PEM file: where files are need not be where messages are.
+    /// Trusts the system's root certificates and those in the PEM file `more`. Media may be served by a different host
+    /// than messages.
     pub fn new(more: Option<&Path>) -> Result<Transfers, String> {
-        // Without any, there is still plain HTTP.
+        // Plain HTTP still works without root certificates.
         let mut roots = tls::system_roots().unwrap_or_else(|_| RootCertStore::empty());
         if let Some(file) = more {
             roots.extend(tls::roots_in(file)?.roots);
@@ -126,7 +128,8 @@ impl Transfers {
         Ok(Transfers { http: http.build().map_err(|error| error.to_string())? })
     }
 
-    /// Uploads all of it. What a cut leaves goes on where it was, if the store says how much it has: a directory of ours does.
+    /// Uploads a whole file. An interrupted upload resumes if the store reports its offset, as Skein's directory store
+    /// does.
     pub async fn upload(
         &self,
         request: &SignedRequest,
@@ -140,7 +143,7 @@ impl Transfers {
                 Err(cut @ Error::Unreachable { .. }) => cut,
                 made => return made,
             };
-            // Nobody has taken a byte: there is nobody.
+            // If no byte was consumed, the store is unreachable and there is nothing to resume.
             let has_begun = from.lock().await.stream_position().await.is_ok_and(|at| at > there);
             let has_come = if has_begun { self.has_come(request).await } else { None };
             in_vain = if has_come > Some(there) { 0 } else { in_vain + 1 };
@@ -152,14 +155,14 @@ impl Transfers {
         }
     }
 
-    /// Makes the request of an upload with what there is from a byte on.
+    /// Sends an upload request whose body starts at offset `at`.
     async fn bring(
         &self,
         request: &SignedRequest,
         from: Arc<Mutex<impl AsyncRead + AsyncSeek + Send + Unpin + 'static>>,
         at: u64,
     ) -> Result<(), Error> {
-        // One that was cut off may still read: each finds its own place.
+        // An interrupted request may still be reading, so every read seeks to its own offset.
         let pieces = stream::try_unfold((from, at), |(from, at)| async move {
             let mut piece = Vec::with_capacity(PIECE_BYTES);
             let mut reading = from.lock().await;
@@ -172,7 +175,7 @@ impl Transfers {
         made.map_err(|_| Error::Timeout { after: UPLOAD_TAKES })?.map(drop)
     }
 
-    /// How much of an upload is there; `None`: nobody says.
+    /// Asks the store how many bytes of an upload it has. Returns `None` if it does not report that.
     async fn has_come(&self, request: &SignedRequest) -> Option<u64> {
         for look in 0..LOOKS {
             tokio::time::sleep(FIRST_PAUSE * 2u32.pow(look)).await;
@@ -185,7 +188,7 @@ impl Transfers {
         None
     }
 
-    /// Downloads all of it; states how many bytes came.
+    /// Downloads a whole file and returns the number of bytes received.
     pub async fn download(&self, request: &SignedRequest, into: &mut (impl AsyncWrite + Unpin)) -> Result<u64, Error> {
         let silent = |_| Error::Timeout { after: SILENT_FOR };
         let mut response = timeout(SILENT_FOR, self.make(request, None)).await.map_err(silent)??;
@@ -208,13 +211,13 @@ impl Transfers {
     }
 }
 
-/// The bytes of an upload, as its request says.
+/// The upload's size, from its request's headers.
 fn size_of(request: &SignedRequest) -> Option<u64> {
     let (_, length) = request.headers.iter().find(|(name, _)| name == LENGTH)?;
     length.parse().ok().filter(|size| *size > 0)
 }
 
-/// The request that brings what is left of an upload.
+/// Builds the request for the remainder of an upload.
 fn rest_of(request: &SignedRequest, there: u64, size: u64) -> SignedRequest {
     let mut rest = request.clone();
     rest.headers.retain(|(name, _)| name != LENGTH);
@@ -231,7 +234,7 @@ fn lost(request: &SignedRequest, error: &reqwest::Error) -> Error {
     Error::Unreachable { server, reason }
 }
 
-/// What a server of ours says, or another store in its own words.
+/// Converts an error response: a typed refusal from a Skein server, or the raw text from another store.
 async fn refused(response: reqwest::Response) -> Error {
     let status = response.status();
     let text = response.text().await.unwrap_or_default();

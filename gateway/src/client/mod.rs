@@ -1,9 +1,11 @@
 //! The client library.
 //!
-//! A [`Connection`] is one socket: requests pipelined by id, answers matched, pushes as a bounded stream.
-//! A [`Session`] is a device: it reconnects, resends what was not acknowledged under the same ids, and hands on
-//! every record once, in order, without a hole. The rules of the latter are two structs without IO:
-//! [`Inbox`] (what is received) and [`Outbox`] (what is sent).
+//! A [`Connection`] is one socket. It pipelines requests, matches responses by id, and exposes pushes as a bounded
+//! stream.
+//!
+//! A [`Session`] represents a device. It reconnects, resends unacknowledged messages with the same ids, and delivers
+//! every record once, in order and without gaps. Its logic lives in two structs that do no I/O: [`Inbox`] for receiving
+//! and [`Outbox`] for sending.
 
 mod backoff;
 mod bots;

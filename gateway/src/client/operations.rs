@@ -1,4 +1,5 @@
-//! Operations of the protocol as methods: greeting, accounts, messages, conversations, administration. Others have files of their own.
+//! Methods for the handshake, account, message, conversation and administration operations. Other operations have their
+//! own modules.
 
 use std::time::{Duration, SystemTime};
 
@@ -15,47 +16,47 @@ use crate::wire::operation::Operation;
 use crate::wire::{frame, proto};
 use sequencer::{NewMarks, Retention};
 
-/// What this side calls itself.
+/// The client name sent in `hello`.
 const CLIENT_NAME: &str = concat!("skein ", env!("CARGO_PKG_VERSION"));
 
-/// Who greets, and what for.
+/// The parameters of a `hello` request.
 #[derive(Clone, Debug, Default)]
 pub struct Greeting {
     /// Access token.
     pub token: String,
-    /// Stable per installation.
+    /// Device name. Stable per installation.
     pub device: String,
-    /// How far this device has been told; `None`: nothing yet.
+    /// The device's session cursor, or `None` if it has none yet.
     pub cursor: Option<proto::Cursor>,
-    /// Whether pushes are wanted.
+    /// Whether to subscribe to pushes.
     pub attach: bool,
-    /// Whether missed records are wanted too, or only rows.
+    /// Whether catch-up includes missed records, or only conversation rows.
     pub bodies: bool,
 }
 
-/// What the server answers a greeting with.
+/// The server's response to `hello`.
 #[derive(Clone, Debug)]
 pub struct Welcome {
-    /// Who this is.
+    /// The authenticated user.
     pub user: User,
     /// The connection's number.
     pub connection: ConnectionId,
-    /// The cluster's history.
+    /// The cluster's history id.
     pub history: Bytes,
-    /// `caught_up` arrives for each of these.
+    /// Number of slots. A `caught_up` push arrives for each.
     pub slots: u32,
-    /// Messages in one send.
+    /// Maximum number of messages in one send.
     pub batch_messages_max: usize,
-    /// Bytes of the largest frame, header included.
+    /// Maximum frame size, including the header.
     pub frame_bytes_max: usize,
-    /// Bytes of the longest text.
+    /// Maximum size of a text message.
     pub text_bytes_max: usize,
-    /// For ids of messages.
+    /// Generates message ids using the server's time.
     pub clock: MessageClock,
 }
 
 impl Connection {
-    /// Says who is here; the first request of a connection that acts for a user.
+    /// Authenticates the connection. Must be the first request of a connection that acts for a user.
     pub async fn hello(&self, greeting: Greeting) -> Result<Welcome, Error> {
         let body = proto::Hello {
             version: u32::from(frame::VERSION),
@@ -82,7 +83,7 @@ impl Connection {
         })
     }
 
-    /// A round trip; answers the server's time.
+    /// Makes a round trip and returns the server's time.
     pub async fn ping(&self) -> Result<TimeMs, Error> {
         let pong: proto::Pong = self.call(Operation::Ping, &proto::Ping { echo: 1 }).await?;
         Ok(TimeMs(pong.server_time_ms))
@@ -90,12 +91,12 @@ impl Connection {
 
     // ---- accounts ---------------------------------------------------------------------------------
 
-    /// Creates an account and signs in. Repeated under the same `request` it is the same registration.
+    /// Creates an account and signs in. Retrying with the same `request` id is idempotent.
     pub async fn register(&self, name: &str, password: &str, request: ClientMsgId) -> Result<Tokens, Error> {
         self.register_invited(name, password, "", request).await
     }
 
-    /// The same with an invite code, where only the invited register.
+    /// Like `register`, with an invite code for servers that require one.
     pub async fn register_invited(
         &self,
         name: &str,
@@ -114,7 +115,7 @@ impl Connection {
         Ok(self.call::<proto::Tokens>(Operation::Login, &body).await?.into())
     }
 
-    /// Signs in with a token of an issuer that the server trusts.
+    /// Signs in with a token from an issuer that the server trusts.
     pub async fn login_external(&self, token: &str) -> Result<Tokens, Error> {
         let body = proto::ExternalLogin { token: token.into() };
         Ok(self.call::<proto::Tokens>(Operation::ExternalLogin, &body).await?.into())
@@ -126,7 +127,7 @@ impl Connection {
         Ok(self.call::<proto::Tokens>(Operation::Refresh, &body).await?.into())
     }
 
-    /// Accounts by name and by number; unknown ones are absent.
+    /// Looks up accounts by name and by id. Unknown ones are omitted.
     pub async fn find_users(&self, names: &[String], ids: &[UserId]) -> Result<Vec<User>, Error> {
         let body = proto::FindUsers { names: names.to_vec(), ids: numbers(ids) };
         let found: proto::FoundUsers = self.call(Operation::FindUsers, &body).await?;
@@ -135,19 +136,19 @@ impl Connection {
 
     // ---- messages ---------------------------------------------------------------------------------
 
-    /// Sends a batch and awaits its durable ack: one outcome a message, in order.
+    /// Sends a batch and awaits its durable ack. Returns one outcome per message, in order.
     pub async fn send(&self, epoch: u32, messages: &[Outgoing]) -> Result<Vec<SendOutcome>, Error> {
         self.begin_send(epoch, messages, false).await?.wait().await
     }
 
-    /// Sends a batch; it has its place in the pipeline when this returns.
+    /// Sends a batch without awaiting the ack. Its position in the pipeline is fixed when this returns.
     pub async fn begin_send(&self, epoch: u32, messages: &[Outgoing], accepted: bool) -> Result<SendReply, Error> {
         let body =
             proto::Send { epoch, messages: messages.iter().map(Outgoing::to_wire).collect(), want_accepted: accepted };
         Ok(SendReply { reply: self.begin(Operation::Send, &body).await?, messages: messages.len() })
     }
 
-    /// A page of history.
+    /// Reads a page of history.
     pub async fn history(&self, query: HistoryQuery) -> Result<HistoryPage, Error> {
         let body = proto::History {
             conversation: conversation_bytes(query.conversation),
@@ -159,7 +160,8 @@ impl Connection {
         self.call::<proto::HistoryReply>(Operation::History, &body).await?.try_into()
     }
 
-    /// Recalls a message; as administrator: anybody's. Answers the record that says so, 0 if its content was gone already.
+    /// Recalls a message. An administrator can recall anyone's. Returns the seq_id of the recall record, or 0 if the
+    /// content was already gone.
     pub async fn recall(&self, conversation: ConversationId, seq: SeqId, request: ClientMsgId) -> Result<SeqId, Error> {
         let body = proto::Recall {
             conversation: conversation_bytes(conversation),
@@ -169,12 +171,12 @@ impl Connection {
         Ok(SeqId(self.call::<proto::RecallReply>(Operation::Recall, &body).await?.seq_id))
     }
 
-    /// Says how far this device has received; answers (position, why) for each that was refused.
+    /// Reports this device's delivered positions. Returns (position in `upto`, reason) for each refusal.
     pub async fn delivered(&self, upto: &[(ConversationId, SeqId)]) -> Result<Vec<(usize, Refusal)>, Error> {
         self.move_cursors(Operation::Delivered, upto).await
     }
 
-    /// Says how far the user has read; answers (position, why) for each that was refused.
+    /// Reports the user's read positions. Returns (position in `upto`, reason) for each refusal.
     pub async fn read(&self, upto: &[(ConversationId, SeqId)]) -> Result<Vec<(usize, Refusal)>, Error> {
         self.move_cursors(Operation::Read, upto).await
     }
@@ -194,19 +196,20 @@ impl Connection {
 
     // ---- conversations ----------------------------------------------------------------------------
 
-    /// The 1:1 with a user, opened if it is new.
+    /// Returns the 1:1 conversation with a user, creating it if needed.
     pub async fn open_direct(&self, user: UserId) -> Result<Conversation, Error> {
         let body = proto::OpenDirect { user: user.0, name: String::new() };
         self.call::<proto::Conversation>(Operation::OpenDirect, &body).await?.try_into()
     }
 
-    /// The 1:1 with the user of that name, opened if it is new.
+    /// Returns the 1:1 conversation with the named user, creating it if needed.
     pub async fn open_direct_named(&self, name: &str) -> Result<Conversation, Error> {
         let body = proto::OpenDirect { user: 0, name: name.into() };
         self.call::<proto::Conversation>(Operation::OpenDirect, &body).await?.try_into()
     }
 
-    /// A page of the user's conversations; `with_left`: also of those that he has left, or hides until their next message.
+    /// Lists a page of the user's conversations. `with_left` includes those they have left or have hidden until the
+    /// next message.
     pub async fn list_conversations(
         &self,
         limit: u32,
@@ -219,7 +222,7 @@ impl Connection {
         Ok(ConversationPage { conversations: all(conversations)?, next_after, missing_slots })
     }
 
-    /// Changes how the user keeps a conversation, on all his devices.
+    /// Changes the user's settings for a conversation, on all their devices.
     pub async fn set_conversation(&self, conversation: ConversationId, new: NewMarks) -> Result<(), Error> {
         let body = proto::SetConversation {
             conversation: conversation_bytes(conversation),
@@ -232,19 +235,20 @@ impl Connection {
         self.call::<proto::KeptReply>(Operation::SetConversation, &body).await.map(drop)
     }
 
-    /// Shows the user nothing up to a record any more.
+    /// Hides all records up to `upto` from the user.
     pub async fn clear_conversation(&self, conversation: ConversationId, upto: SeqId) -> Result<(), Error> {
         let body = proto::ClearConversation { conversation: conversation_bytes(conversation), upto_seq: upto.0 };
         self.call::<proto::KeptReply>(Operation::ClearConversation, &body).await.map(drop)
     }
 
-    /// Keeps what the user has begun to write for all his devices, until he sends something there; empty: nothing.
+    /// Saves a draft for all of the user's devices, until they send a message in that conversation. Empty text clears
+    /// it.
     pub async fn set_draft(&self, conversation: ConversationId, text: &str) -> Result<(), Error> {
         let body = proto::SetDraft { conversation: conversation_bytes(conversation), text: text.into() };
         self.call::<proto::KeptReply>(Operation::SetDraft, &body).await.map(drop)
     }
 
-    /// Does not show the user a record any more.
+    /// Hides one record from the user.
     pub async fn hide(&self, conversation: ConversationId, seq: SeqId) -> Result<(), Error> {
         let body = proto::HideMessage { conversation: conversation_bytes(conversation), seq_id: seq.0 };
         self.call::<proto::KeptReply>(Operation::HideMessage, &body).await.map(drop)
@@ -252,8 +256,8 @@ impl Connection {
 
     // ---- administration ---------------------------------------------------------------------------
 
-    /// Creates accounts, given as (name, argon2id PHC string or nothing). Accounts that exist are answered as they are.
-    /// Answers those that stand now, and (position, why) for each that was refused.
+    /// Creates accounts from (name, argon2id PHC string or empty) pairs. Existing accounts are returned unchanged.
+    /// Returns the accounts that now exist, and (position, reason) for each refusal.
     pub async fn import_users(&self, users: &[(String, String)]) -> Result<(Vec<User>, Vec<(usize, Refusal)>), Error> {
         let import = |(name, phc): &(String, String)| proto::ImportUser {
             name: name.clone(),
@@ -263,7 +267,7 @@ impl Connection {
         self.import_accounts(users.iter().map(import).collect()).await
     }
 
-    /// The same of accounts of which more may be said.
+    /// Like `import_users`, with all account fields available.
     pub async fn import_accounts(
         &self,
         users: Vec<proto::ImportUser>,
@@ -273,7 +277,7 @@ impl Connection {
         Ok((imported.users.into_iter().map(User::from).collect(), refusals(imported.refusals)))
     }
 
-    /// Access tokens without a password, one a name, in order.
+    /// Issues access tokens without a password, one per name, in order.
     pub async fn mint_tokens(&self, names: &[String], lifetime: Duration) -> Result<Vec<Tokens>, Error> {
         let body = proto::MintTokens { names: names.to_vec(), lifetime_ms: lifetime.as_millis() as u64 };
         let minted: proto::MintedTokens = self.call(Operation::MintTokens, &body).await?;
@@ -283,25 +287,27 @@ impl Connection {
         Ok(minted.tokens.into_iter().map(Tokens::from).collect())
     }
 
-    /// The node's shards; with a digest of their states, which takes a walk of every row, if that is asked for.
+    /// Lists the node's shards. `digest` adds a digest of each shard's state, which requires scanning every row.
     pub async fn list_shards(&self, digest: bool) -> Result<Vec<Shard>, Error> {
         all(self.call::<proto::ShardList>(Operation::ListShards, &proto::ListShards { digest }).await?.shards)
     }
 
-    /// Seals shards (none named: all) and waits until every segment is durable: give the connection the patience.
+    /// Seals the given shards, or all if the list is empty, and waits until every segment is durable. Use a connection
+    /// with a long request timeout.
     pub async fn seal_shards(&self, shards: &[ShardId]) -> Result<Vec<SealedShard>, Error> {
         let body = proto::SealShards { shards: shards.iter().map(|shard| u32::from(shard.0)).collect() };
         all(self.call::<proto::SealedShards>(Operation::SealShards, &body).await?.shards)
     }
 
-    /// Trims a conversation: nothing before a record is left. Answers where it begins now, and how many messages this removed.
+    /// Removes a conversation's records before `before`. Returns where it now begins and the number of messages
+    /// removed.
     pub async fn trim(&self, conversation: ConversationId, before: SeqId) -> Result<(SeqId, u64), Error> {
         let body = proto::Trim { conversation: conversation_bytes(conversation), before_seq: before.0 };
         let done: proto::TrimReply = self.call(Operation::Trim, &body).await?;
         Ok((SeqId(done.before_seq), done.messages))
     }
 
-    /// Says how long a conversation keeps its records; `None`: as the server's configuration says.
+    /// Sets a conversation's retention. `None` selects the server's configured default.
     pub async fn retain(&self, conversation: ConversationId, retention: Option<Retention>) -> Result<(), Error> {
         let by_default = retention.is_none();
         let Retention { age_ms, records } = retention.unwrap_or_default();
@@ -309,7 +315,8 @@ impl Connection {
         self.call::<proto::RetainReply>(Operation::Retain, &body).await.map(drop)
     }
 
-    /// Begins to erase a user's messages; answers what is not done yet: [`Connection::list_erasures`] says when it is.
+    /// Starts erasing a user's messages and returns the unfinished erasures. Poll [`Connection::list_erasures`] for
+    /// completion.
     pub async fn erase_user(&self, name: &str) -> Result<Vec<Erasure>, Error> {
         Ok(self.begin_erasure(name).await?.pending)
     }
@@ -321,41 +328,42 @@ impl Connection {
         Ok(BegunErasure { pending: all(reply.erasures)?, erases_copies: reply.erases_copies })
     }
 
-    /// The erasures that are not done.
+    /// Lists unfinished erasures.
     pub async fn list_erasures(&self) -> Result<Vec<Erasure>, Error> {
         all(self.call::<proto::Erasures>(Operation::ListErasures, &proto::ListErasures {}).await?.erasures)
     }
 
-    /// Trims what need not be kept, for some seconds at most; forced: however much it is.
+    /// Trims records that are past retention, working for at most `within`. `force` lifts the limit on how much is
+    /// trimmed.
     pub async fn sweep(&self, force: bool, within: Duration) -> Result<Vec<SweptShard>, Error> {
         let body = proto::Sweep { force, within_ms: within.as_millis() as u64 };
         all(self.call::<proto::SweptShards>(Operation::Sweep, &body).await?.shards)
     }
 
-    /// The merges and rewrites that are due; begins everything that waits to be dropped, if asked to.
+    /// Lists the compactions that are due. `begin` starts compacting everything that is waiting to be dropped.
     pub async fn compact(&self, begin: bool) -> Result<Vec<CompactPlan>, Error> {
         all(self.call::<proto::CompactPlans>(Operation::Compact, &proto::Compact { begin }).await?.plans)
     }
 
-    /// A durable commit on every shard, and one lone durable append.
+    /// Times a durable commit on every shard, and one isolated durable append.
     pub async fn probe(&self) -> Result<Probe, Error> {
         Ok(self.call::<proto::ProbeReply>(Operation::Probe, &proto::Probe {}).await?.into())
     }
 }
 
-/// The durable ack of a batch, to come.
+/// The pending durable ack of a batch.
 pub struct SendReply {
     reply: Reply<proto::SendReply>,
     messages: usize,
 }
 
 impl SendReply {
-    /// Awaits it: one outcome a message, in order.
+    /// Awaits the ack. Returns one outcome per message, in order.
     pub async fn wait(self) -> Result<Vec<SendOutcome>, Error> {
         send_outcomes(self.reply.wait().await?, self.messages)
     }
 
-    /// The request's id, as `accepted` pushes name it.
+    /// The request's id, which `accepted` pushes refer to.
     pub fn request_id(&self) -> u32 {
         self.reply.request_id()
     }

@@ -1,9 +1,11 @@
-//! The rules of sending, without IO: messages leave in the order given, in batches, several under way; whatever was
-//! not taken goes again in that order, under the same ids, in a new epoch.
+//! The client's send logic, without I/O. Messages are sent in submission order, in batches, with several batches in
+//! flight. Messages that were not accepted are resent in the same order, with the same ids, in a new epoch.
 //!
-//! What always holds: a message is settled once, with its place or with a refusal that repeating does not change; of
-//! one conversation, messages are stored in the order in which they were given; nothing new leaves while something
-//! waits to be repeated, and nothing is repeated before everything under way is answered.
+//! Invariants:
+//!
+//! - A message is settled exactly once, with its seq_id or with a permanent refusal.
+//! - Within a conversation, messages are stored in submission order.
+//! - No new message is sent while any awaits a resend, and none is resent until all batches in flight are answered.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -11,17 +13,17 @@ use std::time::Duration;
 use super::{Outgoing, SendOutcome};
 use crate::wire::frame::{CLIENT_FRAME_BYTES_MAX, HEADER_BYTES};
 
-/// Bytes of a `Send` besides its messages.
+/// Size of a `Send` frame, excluding its messages.
 const SEND_BYTES_MAX: usize = HEADER_BYTES + 16;
 
-/// How batches are cut.
+/// Limits on batching.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchLimits {
-    /// Messages in one.
+    /// Maximum number of messages per batch.
     pub messages_max: usize,
-    /// Bytes of its frame.
+    /// Maximum size of a batch's frame.
     pub frame_bytes_max: usize,
-    /// Batches without an answer.
+    /// Maximum number of unanswered batches.
     pub in_flight_max: usize,
 }
 
@@ -34,19 +36,19 @@ impl Default for BatchLimits {
 /// Messages to send in one request.
 #[derive(Clone, Debug)]
 pub struct Batch {
-    /// Names it in [`Outbox::answered`].
+    /// Identifies the batch in [`Outbox::answered`].
     pub id: u64,
     /// The pipeline's epoch.
     pub epoch: u32,
-    /// In order.
+    /// The messages, in order.
     pub messages: Vec<Outgoing>,
 }
 
-/// Messages that are not settled, each with what its owner wants back (`T`).
+/// The unsettled messages, each with a caller-supplied value (`T`) that is returned when it settles.
 pub struct Outbox<T> {
     waiting: VecDeque<Entry<T>>,
     in_flight: BTreeMap<u64, Vec<Entry<T>>>,
-    /// Not taken; goes again once nothing is under way.
+    /// Messages that were not accepted. They are resent once nothing is in flight.
     again: Vec<Entry<T>>,
     resume_at_ms: u64,
     epoch: u32,
@@ -60,13 +62,13 @@ struct Entry<T> {
     owner: T,
 }
 
-/// A message that is done with.
+/// A message with its final outcome.
 pub struct Settled<T> {
-    /// What was sent.
+    /// The message as sent.
     pub message: Outgoing,
-    /// What its owner gave.
+    /// The value the caller supplied with it.
     pub owner: T,
-    /// What became of it.
+    /// Its outcome.
     pub outcome: SendOutcome,
 }
 
@@ -85,13 +87,13 @@ impl<T> Default for Outbox<T> {
 }
 
 impl<T> Outbox<T> {
-    /// Takes a message behind all others.
+    /// Appends a message to the queue.
     pub fn push(&mut self, message: Outgoing, owner: T) {
         self.waiting.push_back(Entry { place: self.next_place, message, owner });
         self.next_place += 1;
     }
 
-    /// Messages that are not settled.
+    /// Number of unsettled messages.
     pub fn len(&self) -> usize {
         self.waiting.len() + self.again.len() + self.in_flight.values().map(Vec::len).sum::<usize>()
     }
@@ -101,7 +103,7 @@ impl<T> Outbox<T> {
         self.waiting.is_empty() && self.again.is_empty() && self.in_flight.is_empty()
     }
 
-    /// The next batch to send, if one may leave now.
+    /// Returns the next batch, if one may be sent now.
     pub fn take_batch(&mut self, limits: BatchLimits, now_ms: u64) -> Option<Batch> {
         if !self.again.is_empty() && self.in_flight.is_empty() {
             self.begin_again();
@@ -118,13 +120,13 @@ impl<T> Outbox<T> {
         Some(Batch { id, epoch: self.epoch, messages })
     }
 
-    /// When the next batch may leave, if something waits for its time.
+    /// When the next batch may be sent, if messages are waiting only for a retry delay.
     pub fn next_due_ms(&self) -> Option<u64> {
         let waits = self.in_flight.is_empty() && !(self.waiting.is_empty() && self.again.is_empty());
         waits.then_some(self.resume_at_ms)
     }
 
-    /// The answer to a batch, one outcome a message; returns what is settled, in order.
+    /// Handles a batch's response, with one outcome per message. Returns the settled messages, in order.
     pub fn answered(&mut self, batch: u64, outcomes: Vec<SendOutcome>, now_ms: u64) -> Vec<Settled<T>> {
         let Some(entries) = self.in_flight.remove(&batch) else { return Vec::new() };
         let mut settled = Vec::with_capacity(entries.len());
@@ -137,14 +139,15 @@ impl<T> Outbox<T> {
         settled
     }
 
-    /// A batch was refused as a whole, for the moment.
+    /// Handles a temporary refusal of a whole batch.
     pub fn postponed(&mut self, batch: u64, retry_after: Duration, now_ms: u64) {
         for entry in self.in_flight.remove(&batch).unwrap_or_default() {
             self.put_back(entry, retry_after, now_ms);
         }
     }
 
-    /// The connection ended: what was under way goes again on the next, where nothing is known of this one's epochs.
+    /// Handles a closed connection. Messages in flight are resent on the next one, which knows nothing of this one's
+    /// epochs.
     pub fn disconnected(&mut self) {
         for entries in std::mem::take(&mut self.in_flight).into_values() {
             self.again.extend(entries);
@@ -152,7 +155,7 @@ impl<T> Outbox<T> {
         self.resume_at_ms = 0;
     }
 
-    /// Gives everything up; returns the owners.
+    /// Abandons all messages and returns the values supplied with them.
     pub fn abandon(&mut self) -> Vec<T> {
         self.disconnected();
         self.again.drain(..).chain(self.waiting.drain(..)).map(|entry| entry.owner).collect()
@@ -163,7 +166,7 @@ impl<T> Outbox<T> {
         self.again.push(entry);
     }
 
-    /// Puts what was not taken before what waits, in the order given, in a new epoch.
+    /// Starts a new epoch and moves unaccepted messages to the front of the queue, in submission order.
     fn begin_again(&mut self) {
         self.epoch += 1;
         self.again.sort_unstable_by_key(|entry| entry.place);
@@ -172,7 +175,8 @@ impl<T> Outbox<T> {
         }
     }
 
-    /// As many of those that wait as fit; one at least, so that one too large is refused rather than stuck.
+    /// Takes as many waiting messages as fit, but at least one, so that an oversized message is refused instead of
+    /// stuck.
     fn cut(&mut self, limits: BatchLimits) -> Vec<Entry<T>> {
         let mut bytes = SEND_BYTES_MAX;
         let mut count = 0;

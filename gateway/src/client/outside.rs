@@ -1,4 +1,4 @@
-//! What reaches a user, or another server, that is not connected: push tokens of devices, and webhooks.
+//! Delivery to users and servers that have no connection: push notification tokens and webhooks.
 
 use logstore::id::TimeMs;
 
@@ -6,14 +6,14 @@ use super::{Connection, Error};
 use crate::wire::operation::Operation;
 use crate::wire::proto;
 
-/// A device that is woken.
+/// A device registered for push notifications.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WokenDevice {
     /// Its name.
     pub name: String,
-    /// What wakes it.
+    /// Its push provider.
     pub provider: String,
-    /// When it said so last.
+    /// When it last registered.
     pub since: TimeMs,
 }
 
@@ -22,28 +22,28 @@ pub struct WokenDevice {
 pub struct Webhook {
     /// Its name.
     pub name: String,
-    /// Where it is.
+    /// Its URL.
     pub url: String,
-    /// What it hears of: messages, groups, presence.
+    /// The events it subscribes to: messages, groups, presence.
     pub wants: [bool; 3],
-    /// How far it is, a position a shard.
+    /// Delivery progress, as one position per shard.
     pub positions: Vec<String>,
 }
 
 impl Connection {
-    /// Has a device of this user woken when he is not there.
+    /// Registers one of the user's devices for push notifications while the user is away.
     pub async fn register_device(&self, device: &str, provider: &str, token: &str) -> Result<(), Error> {
         let body = proto::RegisterDevice { device: device.into(), provider: provider.into(), token: token.into() };
         self.call::<proto::DeviceReply>(Operation::RegisterDevice, &body).await.map(drop)
     }
 
-    /// Has it woken no more.
+    /// Unregisters a device from push notifications.
     pub async fn remove_device(&self, device: &str) -> Result<(), Error> {
         let body = proto::RemoveDevice { device: device.into() };
         self.call::<proto::DeviceReply>(Operation::RemoveDevice, &body).await.map(drop)
     }
 
-    /// Those that are woken.
+    /// Lists the devices registered for push notifications.
     pub async fn woken_devices(&self) -> Result<Vec<WokenDevice>, Error> {
         let list: proto::DeviceList = self.call(Operation::ListDevices, &proto::ListDevices { user: 0 }).await?;
         let device = |one: proto::WokenDevice| WokenDevice {
@@ -54,7 +54,7 @@ impl Connection {
         Ok(list.woken.into_iter().map(device).collect())
     }
 
-    /// Makes or changes a webhook; without an address it is taken away.
+    /// Creates or updates a webhook. An empty `url` removes it.
     pub async fn set_webhook(
         &self,
         name: &str,
@@ -67,12 +67,12 @@ impl Connection {
         Ok(webhooks(self.call(Operation::SetWebhook, &body).await?))
     }
 
-    /// All webhooks.
+    /// Lists all webhooks.
     pub async fn webhooks(&self) -> Result<Vec<Webhook>, Error> {
         Ok(webhooks(self.call(Operation::ListWebhooks, &proto::ListWebhooks {}).await?))
     }
 
-    /// Tells a webhook everything anew, after a position that an event said, or since a time.
+    /// Redelivers all of a webhook's events after a position taken from an event, or since a time.
     pub async fn replay_webhook(&self, name: &str, position: &str, since: TimeMs) -> Result<(), Error> {
         let body = proto::ReplayWebhook { name: name.into(), position: position.into(), since_ms: since.0 };
         self.call::<proto::ReplayedWebhook>(Operation::ReplayWebhook, &body).await.map(drop)

@@ -1,4 +1,4 @@
-//! Friends, who is blocked, and who is there.
+//! Friends, blocking and presence.
 
 use fanout::service::{ContactView, WantedContacts};
 use fanout::tail::Presence;
@@ -12,7 +12,7 @@ use crate::wire::operation::Operation;
 use crate::wire::{policy, proto};
 
 impl Connection {
-    /// Takes a step to or from a friendship; answers what has come of it.
+    /// Requests, accepts, rejects, withdraws or ends a friendship. Returns the updated contact.
     pub async fn befriend(&self, user: UserId, step: FriendStep) -> Result<ContactView, Error> {
         let operation = match step {
             FriendStep::Ask(greeting) => {
@@ -27,23 +27,24 @@ impl Connection {
         Ok(contact(self.call(operation, &proto::OfUser { user: user.0 }).await?))
     }
 
-    /// Blocks somebody, or does so no more.
+    /// Blocks or unblocks a user.
     pub async fn block(&self, user: UserId, block: bool) -> Result<ContactView, Error> {
         let operation = if block { Operation::Block } else { Operation::Unblock };
         Ok(contact(self.call(operation, &proto::OfUser { user: user.0 }).await?))
     }
 
-    /// Whether somebody is one of those that matter most to the user.
+    /// Stars or unstars a contact.
     pub async fn star(&self, user: UserId, starred: bool) -> Result<ContactView, Error> {
         Ok(contact(self.call(Operation::StarFriend, &proto::StarFriend { user: user.0, starred }).await?))
     }
 
-    /// Sorts somebody under these tags, and no others.
+    /// Replaces a contact's tags.
     pub async fn tag(&self, user: UserId, tags: Vec<String>) -> Result<ContactView, Error> {
         Ok(contact(self.call(Operation::TagFriend, &proto::TagFriend { user: user.0, tags }).await?))
     }
 
-    /// A page of friends, requests and who is blocked, as far as they are wanted, in order of user id, and where the next begins.
+    /// Lists a page of the friends, requests or blocked users that match `wanted`, in user id order. Also returns the
+    /// next page's cursor.
     pub async fn contacts(
         &self,
         after: UserId,
@@ -57,7 +58,8 @@ impl Connection {
         Ok((list.contacts.into_iter().map(contact).collect(), next_after))
     }
 
-    /// Says who may write to this user and who sees whether he is there, as far as that is given; answers what holds.
+    /// Sets who may write to this user and who may see their presence. `None` leaves a setting unchanged. Returns the
+    /// resulting policy.
     pub async fn set_policy(
         &self,
         writers: Option<WhoMayWrite>,
@@ -65,18 +67,18 @@ impl Connection {
     ) -> Result<(WhoMayWrite, WhoSees), Error> {
         let answer: proto::FriendPolicy = self.call(Operation::SetPolicy, &policy::body((writers, viewers))).await?;
         let (writers, viewers) = policy::said(&answer).map_err(|fault| Error::Protocol(fault.message))?;
-        // An older server does not say who sees him: it is who may write.
+        // An older server omits the presence setting. The default is whoever may write.
         Ok((writers.unwrap_or_default(), viewers.unwrap_or_default()))
     }
 
-    /// Whether some are there whom this user has a 1:1 with. What changes of it is pushed for five minutes.
+    /// Returns the presence of users who have a 1:1 with this user. Changes are pushed for the next five minutes.
     pub async fn watch_presence(&self, users: &[UserId]) -> Result<Vec<Presence>, Error> {
         let body = proto::AskPresence { users: users.iter().map(|user| user.0).collect() };
         let known: proto::Presences = self.call(Operation::WatchPresence, &body).await?;
         Ok(known.presences.iter().map(presence_of).collect())
     }
 
-    /// Says that nobody looks at this device, or that somebody does again.
+    /// Reports whether this device is in the background.
     pub async fn set_presence(&self, background: bool) -> Result<(), Error> {
         self.call(Operation::SetPresence, &proto::SetPresence { background }).await.map(|proto::SetPresenceReply {}| ())
     }

@@ -1,4 +1,4 @@
-//! What the server says unasked.
+//! Pushes: frames that the server sends without a request.
 
 use std::time::Duration;
 
@@ -15,14 +15,14 @@ use crate::wire::frame::Frame;
 use crate::wire::operation::Operation;
 use crate::wire::proto;
 
-/// Something the server said unasked.
+/// A frame that the server sent without a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Push {
-    /// Records of one slot, in order; once they are kept, the device has been told up to `step`.
+    /// Records of one slot, in order. Once they are stored, the device's cursor can advance to `step`.
     Deliver {
         /// The records.
         records: Vec<Record>,
-        /// How far that tells.
+        /// The cursor position they reach.
         step: Option<Step>,
     },
     /// Conversations that changed since the cursor.
@@ -34,46 +34,46 @@ pub enum Push {
     },
     /// Everything up to `step` has been sent for its slot.
     CaughtUp {
-        /// How far.
+        /// The cursor position reached.
         step: Step,
-        /// Whether that is so for every slot.
+        /// Whether every slot has now caught up.
         all: bool,
     },
     /// The cursor belongs to another history: keep only these conversations, up to these records.
     CursorReset {
-        /// The history from here on.
+        /// The history id from now on.
         history: Bytes,
-        /// What may be kept.
+        /// The conversations to keep, each with its last valid seq_id.
         forks: Vec<(ConversationId, SeqId)>,
     },
-    /// The gateway has taken the messages of a send; they are not durable yet.
+    /// The gateway has accepted the messages of a send. They are not durable yet.
     Accepted {
-        /// Of the `Send`.
+        /// The id of the `Send` request.
         request_id: u32,
-        /// How many.
+        /// Number of messages accepted.
         messages: u32,
     },
-    /// How far others have received and read.
+    /// Other users' delivered and read positions.
     Receipts(Vec<Receipt>),
-    /// What some are now whom this user watches.
+    /// The current presence of users that this user watches.
     Presences(Vec<Presence>),
     /// The server is about to stop.
     Drain {
-        /// Come back after this long.
+        /// Delay before reconnecting.
         reconnect_after: Duration,
-        /// Other addresses that serve.
+        /// Addresses of other available servers.
         alternatives: Vec<String>,
-        /// For people.
+        /// A human-readable reason.
         reason: String,
     },
-    /// Why the server is about to close this connection.
+    /// The reason that the server is about to close this connection.
     Closing(Refusal),
 }
 
-/// The pushes of one connection, in order; `None` once it has ended.
+/// A connection's pushes, in order. Yields `None` once the connection has closed.
 ///
-/// Whoever holds it must keep taking: while it is full nothing is read from the connection, answers included.
-/// Drop it to have pushes thrown away.
+/// Keep consuming them: while the queue is full, nothing is read from the connection, including responses. Drop this
+/// value to discard pushes.
 pub struct Pushes {
     pub(super) receiver: mpsc::Receiver<Push>,
 }
@@ -85,7 +85,7 @@ impl Pushes {
     }
 }
 
-/// Reads a push; `None` for kinds that this side does not know.
+/// Decodes a push. Returns `None` for types this client does not know.
 pub(super) fn decode(frame: Frame) -> Result<Option<Push>, Error> {
     let body = frame.body;
     let Some(operation) = Operation::from_number(frame.header.operation) else { return Ok(None) };
@@ -114,7 +114,7 @@ pub(super) fn decode(frame: Frame) -> Result<Option<Push>, Error> {
     }))
 }
 
-/// Reads a body.
+/// Decodes a frame body.
 pub(super) fn parse<T: Message + Default>(body: Bytes) -> Result<T, Error> {
     T::decode(body).map_err(|error| Error::Protocol(error.to_string()))
 }

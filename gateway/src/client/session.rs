@@ -1,8 +1,8 @@
-//! A device: a connection that is made again whenever it ends, over which nothing sent is lost or doubled and nothing
-//! received is missed.
+//! A device session: a connection that reconnects automatically. Sent messages are neither lost nor duplicated, and no
+//! incoming record is missed.
 //!
-//! One task runs it ([`driver`]); the rules are in [`super::Inbox`] and [`super::Outbox`]. Whoever holds a [`Session`] must keep taking its
-//! events: while they are not taken nothing more is read, acks included.
+//! One task ([`driver`]) runs the session, using the logic in [`super::Inbox`] and [`super::Outbox`]. The holder of a
+//! [`Session`] must keep consuming its events. Otherwise nothing more is read from the connection, including acks.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -19,18 +19,18 @@ use driver::{Driver, Ends};
 mod driver;
 mod stall;
 
-/// Groups of events not taken; one more stops reading.
+/// Maximum number of unconsumed event groups. Beyond this, the session stops reading.
 const EVENT_GROUPS_MAX: usize = 64;
-/// Calls of [`SessionSender::send`] not yet taken.
+/// Maximum number of queued [`SessionSender::send`] calls.
 const COMMANDS_MAX: usize = 64;
 
-/// Gives access tokens.
+/// Supplies access tokens.
 pub trait TokenSource: Send + Sync + 'static {
-    /// A token that is valid now; `rejected`: the one given last was not taken.
+    /// Returns a currently valid token. `rejected` means that the server rejected the previous one.
     fn token(&self, rejected: bool) -> Pin<Box<dyn Future<Output = Result<String, Error>> + Send + '_>>;
 }
 
-/// One token: there is no other when it is rejected, and the server says why once more.
+/// A fixed token. If it is rejected it is tried once more, and the server's error is returned.
 impl TokenSource for String {
     fn token(&self, _rejected: bool) -> Pin<Box<dyn Future<Output = Result<String, Error>> + Send + '_>> {
         Box::pin(std::future::ready(Ok(self.clone())))
@@ -55,31 +55,31 @@ impl PushObserver for () {
     fn pushed(&mut self, _: &Push) {}
 }
 
-/// How a session behaves.
+/// Session options.
 #[derive(Clone, Debug)]
 pub struct SessionOptions {
-    /// Of each connection.
+    /// Options for each connection.
     pub connection: Options,
-    /// Stable per installation.
+    /// Device name. Stable per installation.
     pub device: String,
-    /// Whether to receive; `false`: sends only.
+    /// Whether to receive records. If `false`, the session only sends.
     pub attach: bool,
-    /// What is wanted of the time before.
+    /// Which records from before the session to deliver.
     pub backlog: Backlog,
-    /// Where receiving begins.
+    /// The position to resume receiving from.
     pub progress: Progress,
-    /// Longest time without a connection, or in which the server takes nothing of what is sent, before the session ends;
-    /// `None`: it never does.
+    /// The session ends after this long without a connection, or without the server accepting any message. `None` means
+    /// never.
     pub give_up_after: Option<Duration>,
-    /// First wait before a new connection.
+    /// Initial reconnect delay.
     pub backoff_base: Duration,
-    /// Longest wait before a new connection.
+    /// Maximum reconnect delay.
     pub backoff_max: Duration,
-    /// Messages not settled; beyond, `send` waits.
+    /// Maximum number of unsettled messages. Beyond this, `send` waits.
     pub unsettled_max: usize,
-    /// Records held back for a hole; beyond, they are read again later.
+    /// Maximum number of records held back behind gaps. Beyond this, they are dropped and read again later.
     pub held_max: usize,
-    /// How batches are cut, within what the server allows.
+    /// Batch limits. The server's limits also apply.
     pub batches: BatchLimits,
 }
 
@@ -109,7 +109,7 @@ pub struct Session {
     end: watch::Receiver<Option<Error>>,
 }
 
-/// Sends over a session; clones share it.
+/// A handle for sending over a session. Clones share the session.
 #[derive(Clone)]
 pub struct SessionSender {
     commands: mpsc::Sender<Vec<(Outgoing, Owner)>>,
@@ -118,7 +118,7 @@ pub struct SessionSender {
 
 type Owner = oneshot::Sender<SendOutcome>;
 
-/// The connection that stands.
+/// The current connection.
 #[derive(Clone)]
 struct Now {
     connection: Connection,
@@ -126,23 +126,24 @@ struct Now {
     clock: MessageClock,
 }
 
-/// What becomes of a message, to come.
+/// The pending outcome of a sent message.
 pub struct Ticket(oneshot::Receiver<SendOutcome>);
 
 impl Ticket {
-    /// Awaits it. An error means that the session ended before; the outcome is then unknown.
+    /// Awaits the outcome. An error means that the session ended first, so the outcome is unknown.
     pub async fn settled(mut self) -> Result<SendOutcome, Error> {
         self.settle().await
     }
 
-    /// The same, for one that is kept while other things are awaited too; not to be called again once it has answered.
+    /// Like `settled`, but borrows the ticket so it can be awaited alongside other futures. Do not call it again after
+    /// it has returned.
     pub async fn settle(&mut self) -> Result<SendOutcome, Error> {
         (&mut self.0).await.map_err(|_| Error::Closed { reason: "the session ended".into() })
     }
 }
 
 impl Session {
-    /// Makes the first connection; fails if that fails. Later ones are made by themselves.
+    /// Makes the first connection, and fails if that does. Later connections are made automatically.
     pub async fn start(server: &str, options: SessionOptions, tokens: Arc<dyn TokenSource>) -> Result<Session, Error> {
         Session::start_observed(server, options, tokens, Box::new(())).await
     }
@@ -162,14 +163,14 @@ impl Session {
         let (mut driver, standing) = Driver::start(server, options, tokens, ends).await?;
         tokio::spawn(async move {
             let error = driver.run(standing).await;
-            // Tickets end with the driver, after the reason stands.
+            // Pending tickets fail when the driver is dropped, which happens after the reason is published.
             let _ = end.send(Some(error));
         });
         let sender = SessionSender { commands, now: now_seen };
         Ok(Session { sender, events, taken: VecDeque::new(), end: end_seen })
     }
 
-    /// The next event; an error: the session is over.
+    /// Returns the next event. An error means that the session has ended.
     pub async fn next(&mut self) -> Result<Event, Error> {
         loop {
             if let Some(event) = self.taken.pop_front() {
@@ -182,7 +183,7 @@ impl Session {
         }
     }
 
-    /// All events that are there, or the next; an error: the session is over.
+    /// Returns the buffered events, or waits for the next group. An error means that the session has ended.
     pub async fn next_group(&mut self) -> Result<Vec<Event>, Error> {
         if !self.taken.is_empty() {
             return Ok(self.taken.drain(..).collect());
@@ -193,7 +194,7 @@ impl Session {
         }
     }
 
-    /// For sending, also while events are awaited elsewhere.
+    /// Returns a handle for sending, usable while events are awaited elsewhere.
     pub fn sender(&self) -> SessionSender {
         self.sender.clone()
     }
@@ -206,13 +207,13 @@ impl Session {
 }
 
 impl SessionSender {
-    /// Takes a message behind all given before; waits while too many are unsettled.
+    /// Queues a message after all earlier ones. Waits while too many are unsettled.
     pub async fn send(&self, message: Outgoing) -> Result<Ticket, Error> {
         let mut tickets = self.send_all(vec![message]).await?;
         tickets.pop().ok_or_else(|| Error::Closed { reason: "the session ended".into() })
     }
 
-    /// Takes messages behind all given before; one ticket each, in order.
+    /// Queues messages after all earlier ones. Returns one ticket per message, in order.
     pub async fn send_all(&self, messages: Vec<Outgoing>) -> Result<Vec<Ticket>, Error> {
         let mut tickets = Vec::with_capacity(messages.len());
         let mut owned = Vec::with_capacity(messages.len());
@@ -226,17 +227,17 @@ impl SessionSender {
         Ok(tickets)
     }
 
-    /// The connection that stands now, for requests; waits while there is none.
+    /// Returns the current connection, for making requests. Waits while disconnected.
     pub async fn connection(&self) -> Result<Connection, Error> {
         Ok(self.standing().await?.connection)
     }
 
-    /// Who is signed in.
+    /// The signed-in user.
     pub async fn user(&self) -> Result<User, Error> {
         Ok(self.standing().await?.user)
     }
 
-    /// For ids of messages.
+    /// The clock for generating message ids.
     pub fn clock(&self) -> MessageClock {
         self.now.borrow().as_ref().map_or_else(MessageClock::default, |now| now.clock)
     }

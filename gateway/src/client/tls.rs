@@ -1,4 +1,4 @@
-//! TLS towards the server: 1.3 only, against given or the system's roots.
+//! Client-side TLS: version 1.3 only, verified against given root certificates or the system's.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::{Error, TlsProblem};
 const SYSTEM_ROOTS: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
-/// How to speak TLS to a server.
+/// A client's TLS configuration.
 #[derive(Clone)]
 pub struct Tls {
     config: Arc<ClientConfig>,
@@ -34,7 +34,7 @@ impl Tls {
         Tls::with_roots(roots_in(file)?)
     }
 
-    /// Trusts what this machine trusts.
+    /// Trusts the system's root certificates.
     pub fn with_system_roots() -> Result<Tls, String> {
         Tls::with_roots(system_roots()?)
     }
@@ -57,14 +57,14 @@ impl Tls {
         TlsConnector::from(self.config.clone()).connect(name, stream).await.map_err(|error| {
             match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
                 Some(error) => problem(problem_of(error)),
-                // The network failed, not TLS: another attempt may do better.
+                // This is a network failure, not a TLS failure, so a retry may succeed.
                 None => Error::Unreachable { server: server.to_owned(), reason: error.to_string() },
             }
         })
     }
 }
 
-/// The certificates in a PEM file.
+/// Loads the certificates in a PEM file.
 pub(super) fn roots_in(file: &Path) -> Result<RootCertStore, String> {
     let say = |error: &dyn std::fmt::Display| format!("cannot read certificates from {}: {error}", file.display());
     let mut roots = RootCertStore::empty();
@@ -74,13 +74,13 @@ pub(super) fn roots_in(file: &Path) -> Result<RootCertStore, String> {
     if roots.is_empty() { Err(format!("{} holds no certificate", file.display())) } else { Ok(roots) }
 }
 
-/// What this machine trusts.
+/// Loads the system's root certificates.
 pub(super) fn system_roots() -> Result<RootCertStore, String> {
     let file = SYSTEM_ROOTS.iter().map(Path::new).find(|file| file.exists());
     roots_in(file.ok_or("this machine has no list of trusted certificates; name one")?)
 }
 
-/// What a failed handshake means to somebody who only wants to connect.
+/// Translates a handshake error into terms useful to the user.
 fn problem_of(error: &rustls::Error) -> TlsProblem {
     match error {
         rustls::Error::InvalidMessage(_) => TlsProblem::NotSpoken,

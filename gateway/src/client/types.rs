@@ -1,4 +1,4 @@
-//! What is asked and answered, with types of its own for every number.
+//! The client's request and response types. They use newtypes in place of bare numbers.
 
 use std::time::Duration;
 
@@ -14,48 +14,48 @@ use super::{MessageChange, MessageClock, Refusal};
 /// An account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
-    /// Its number.
+    /// Its id.
     pub id: UserId,
     /// Its name.
     pub name: String,
 }
 
-/// What signing in gives.
+/// The result of signing in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tokens {
-    /// Who signed in.
+    /// The signed-in user.
     pub user: User,
-    /// For `hello`.
+    /// The token to send in `hello`.
     pub access_token: String,
-    /// For the next pair; good once. Empty: cannot be refreshed.
+    /// Single-use token for obtaining the next pair. Empty if the pair cannot be refreshed.
     pub refresh_token: String,
-    /// When the access token ends.
+    /// When the access token expires.
     pub access_expires: TimeMs,
 }
 
 /// A message to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outgoing {
-    /// Where to.
+    /// The destination.
     pub conversation: ConversationId,
-    /// Chosen at the first attempt, kept for every other.
+    /// The idempotency key. Chosen for the first attempt and reused for every retry.
     pub client_msg_id: ClientMsgId,
     /// Text, custom, image, ...
     pub kind: RecordKind,
     /// Its body.
     pub content: Bytes,
-    /// What it says beside that.
+    /// Mentions, quote and preview.
     pub extras: Extras,
 }
 
 impl Outgoing {
-    /// A text under a new id.
+    /// Creates a text message with a new id.
     pub fn text(conversation: ConversationId, text: impl Into<String>, clock: MessageClock) -> Outgoing {
         let content = Bytes::from(text.into());
         Outgoing { conversation, client_msg_id: clock.id(), kind: RecordKind::TEXT, content, extras: Extras::default() }
     }
 
-    /// An upper bound of its bytes inside a `Send`.
+    /// An upper bound on its encoded size inside a `Send`.
     pub fn wire_bytes_max(&self) -> usize {
         self.content.len() + self.extras.encoded_len() + 68
     }
@@ -64,132 +64,134 @@ impl Outgoing {
 /// A durable message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stored {
-    /// Its place in the conversation.
+    /// Its position in the conversation.
     pub seq_id: SeqId,
     /// The id the server gave it.
     pub server_msg_id: ServerMsgId,
-    /// The log's time.
+    /// Its timestamp, in log time.
     pub time: TimeMs,
-    /// An earlier attempt had stored it.
+    /// Whether an earlier attempt had already stored it.
     pub duplicate: bool,
 }
 
-/// What became of one message.
+/// The outcome of sending one message.
 pub type SendOutcome = Result<Stored, Refusal>;
 
-/// A change of members.
+/// A membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Membership {
-    /// Who made it.
+    /// The user who made the change.
     pub actor: UserId,
-    /// Who is in from here on.
+    /// Users who are members from this record on.
     pub joined: Vec<UserId>,
-    /// For whom this is the last record.
+    /// Users for whom this is the last record.
     pub left: Vec<UserId>,
-    /// Who owns the group from here on, if its owner has left; 0: whoever did.
+    /// The new owner, if the previous owner left. 0 if unchanged.
     pub owner: UserId,
 }
 
 /// A record of a conversation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Whose record it is.
+    /// The conversation it belongs to.
     pub conversation: ConversationId,
-    /// Its place there.
+    /// Its position in the conversation.
     pub seq_id: SeqId,
-    /// Countable messages up to it; 0: not told (own messages whose predecessor is not held).
+    /// Number of countable messages up to this record. 0 if unknown, as for the device's own message when it does not
+    /// have the preceding record.
     pub ordinal: Ordinal,
-    /// Text, custom, membership or something newer.
+    /// Text, custom, membership, or a newer kind.
     pub kind: RecordKind,
-    /// Who sent it.
+    /// The sender.
     pub sender: UserId,
     /// The id the server gave it.
     pub server_msg_id: ServerMsgId,
     /// The id its sender gave it.
     pub client_msg_id: ClientMsgId,
-    /// The log's time.
+    /// Its timestamp, in log time.
     pub sent_at: TimeMs,
     /// Its body.
     pub content: Bytes,
-    /// Of a membership record.
+    /// Set for a membership record.
     pub membership: Option<Membership>,
-    /// Its content is gone for ever: recalled or erased.
+    /// Whether its content is permanently gone, through recall or erasure.
     pub removed: bool,
-    /// Of a recall record.
+    /// Set for a recall record.
     pub recalled: Option<Recalled>,
-    /// What changed of a group, of a record that says so.
+    /// Set for a record that changes a group.
     pub group: Option<GroupEdited>,
-    /// What a message says beside its content.
+    /// Mentions, quote and preview.
     pub extras: Extras,
-    /// What it does to an earlier message.
+    /// Set for a record that changes an earlier message.
     pub change: Option<MessageChange>,
-    /// What has become of a message by the time it was read; its content is the newest.
+    /// The message's edits and reactions at the time it was read. `content` is the newest version.
     pub changes: Changes,
-    /// It disappears for everybody then; 0: never, or not told (own messages, which last as long as their conversation says).
+    /// When it disappears for everyone. 0 means never, or unknown for the device's own messages, which follow their
+    /// conversation's lifetime.
     pub expires_at: TimeMs,
 }
 
 /// A message that was recalled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recalled {
-    /// Its place.
+    /// Its position in the conversation.
     pub seq_id: SeqId,
     /// Its ordinal.
     pub ordinal: Ordinal,
-    /// Who had sent it.
+    /// Its original sender.
     pub sender: UserId,
-    /// Whether an operator recalled it; else the record's sender did.
+    /// Whether an operator recalled it. Otherwise the sender of the recall record did.
     pub by_operator: bool,
 }
 
-/// What retention has removed of a shard.
+/// The result of a retention sweep on one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SweptShard {
     /// The shard.
     pub shard: ShardId,
-    /// Trims.
+    /// Number of trims performed.
     pub trims: u64,
     /// Messages removed.
     pub messages: u64,
-    /// Whether more was to go than may go in a day.
+    /// Whether the daily limit on removals held back further trims.
     pub held_back: bool,
-    /// Whether everything was looked at; else time was over.
+    /// Whether the sweep finished. Otherwise it ran out of time.
     pub complete: bool,
 }
 
-/// Segments of a shard that become one, or one that is written once more.
+/// A planned compaction: merges several of a shard's segments, or rewrites one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactPlan {
     /// The shard.
     pub shard: ShardId,
-    /// Its first seal.
+    /// The first seal it covers.
     pub first_seal: u64,
-    /// Its last seal.
+    /// The last seal it covers.
     pub last_seal: u64,
-    /// Segments that are read.
+    /// Number of input segments.
     pub inputs: u64,
-    /// Bytes of their files.
+    /// Total size of the input files.
     pub file_bytes: u64,
-    /// The level of what is made.
+    /// The level of the output segment.
     pub level: u32,
-    /// What was trimmed, recalled or erased by this Seal is dropped; 0: nothing.
+    /// Data trimmed, recalled or erased as of this seal is dropped. 0 drops nothing.
     pub drops_upto_seal: u64,
-    /// Whether it is under way.
+    /// Whether it is in progress.
     pub asked: bool,
 }
 
-/// An erasure that is not done in one shard.
+/// An unfinished erasure on one shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Erasure {
     /// The shard.
     pub shard: ShardId,
-    /// Whose messages.
+    /// The user whose messages are erased.
     pub user: UserId,
-    /// Messages of later entries stay.
+    /// The last log index covered. Messages in later entries are kept.
     pub upto_index: u64,
-    /// When it was asked for, by the log's time.
+    /// When it was requested, in log time.
     pub asked_at: TimeMs,
-    /// What it waits for, for people.
+    /// A human-readable description of what it is waiting for.
     pub waits_for: String,
     /// The nodes whose files are not confirmed clean.
     pub pending_nodes: Vec<PendingNode>,
@@ -216,7 +218,7 @@ pub struct PendingNode {
 }
 
 impl Record {
-    /// The text, if it is one, or what an edit makes of one.
+    /// The text of a text message, or of an edit to one.
     pub fn text(&self) -> Option<&str> {
         let kind = match &self.change {
             Some(MessageChange::Edited { kind, .. }) => *kind,
@@ -225,7 +227,7 @@ impl Record {
         (kind == RecordKind::TEXT && !self.removed).then(|| std::str::from_utf8(&self.content).ok()).flatten()
     }
 
-    /// The record that a message of this device became.
+    /// Builds the record for a message that this device sent.
     pub fn of_own(message: &Outgoing, stored: Stored, sender: UserId) -> Record {
         Record {
             conversation: message.conversation,
@@ -249,40 +251,40 @@ impl Record {
     }
 }
 
-/// What to read.
+/// A history query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryQuery {
-    /// Of which conversation.
+    /// The conversation.
     pub conversation: ConversationId,
-    /// First wanted; newest first: last wanted, 0: the head.
+    /// The seq_id to start at. With `newest_first`, this is the highest one, and 0 means the head.
     pub from: SeqId,
-    /// The other end, inclusive; 0: as far as there is.
+    /// The seq_id to end at, inclusive. 0 means no limit.
     pub to: SeqId,
-    /// Most records; 0: the server's default page.
+    /// Maximum number of records. 0 selects the server's default page size.
     pub limit: u32,
-    /// Descending.
+    /// Whether to return records in descending order.
     pub newest_first: bool,
 }
 
 /// A page of history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryPage {
-    /// In the order asked for.
+    /// The records, in the requested order.
     pub records: Vec<Record>,
     /// The newest record the reader may see.
     pub head: SeqId,
-    /// Where the next page begins; `None`: complete.
+    /// The start of the next page, or `None` if this is the last.
     pub next_from: Option<SeqId>,
 }
 
 /// A conversation as this user sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conversation {
-    /// Which.
+    /// The conversation's id.
     pub conversation: ConversationId,
     /// Its newest record the reader may see.
     pub head: SeqId,
-    /// The ordinal there.
+    /// The ordinal of that record.
     pub head_ordinal: Ordinal,
     /// When its newest record was stored.
     pub last_time: TimeMs,
@@ -290,68 +292,68 @@ pub struct Conversation {
     pub read: SeqId,
     /// Received up to here.
     pub delivered: SeqId,
-    /// Others' countable records above `read`.
+    /// Number of countable records from other users above `read`.
     pub unread: u64,
-    /// Those of them that call this user.
+    /// Number of those that mention this user.
     pub mentions: u64,
-    /// Whether a member now.
+    /// Whether the user is currently a member.
     pub active: bool,
-    /// Nothing before it is shown.
+    /// The first visible seq_id.
     pub visible_from: SeqId,
     /// The group's name.
     pub title: String,
-    /// The other one of a 1:1; 0: a group.
+    /// The other user in a 1:1. 0 for a group.
     pub peer: UserId,
-    /// Members now; 0: told to members only.
+    /// Current number of members. 0 if this user is not a member.
     pub member_count: u32,
-    /// The index this row is as of.
+    /// The log index at which this row was read.
     pub as_of: u64,
-    /// The part of the session cursor it belongs to.
+    /// Its slot in the session cursor.
     pub slot: u32,
-    /// Its newest record, in lists.
+    /// Its newest record. Set only in conversation lists.
     pub last: Option<Record>,
-    /// How this user keeps it.
+    /// This user's settings for the conversation.
     pub marks: Marks,
     /// Records that this user has hidden.
     pub hidden: Vec<SeqId>,
-    /// How many milliseconds lasts what is said now; 0: for ever.
+    /// Lifetime of new messages, in milliseconds. 0 means forever.
     pub lifetime_ms: u64,
-    /// What this user has begun to write there; empty: nothing.
+    /// This user's draft. Empty if there is none.
     pub draft: String,
 }
 
 /// A page of the user's conversations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConversationPage {
-    /// Pinned ones, then the others, each newest first.
+    /// Pinned conversations first, then the rest. Each part is ordered newest first.
     pub conversations: Vec<Conversation>,
-    /// Where the next page begins; empty: complete.
+    /// The next page's cursor. Empty if this is the last page.
     pub next_after: Bytes,
-    /// Parts of the session cursor that cannot be reached or read now: of their conversations some may be lacking or old.
+    /// Slots that are currently unreachable or unreadable. Their conversations may be missing or stale.
     pub missing_slots: Vec<u32>,
 }
 
-/// A group change's answer.
+/// The response to a group change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
-    /// Which group.
+    /// The group.
     pub conversation: ConversationId,
-    /// The change's record; 0: nothing changed.
+    /// The seq_id of the change's record. 0 if nothing changed.
     pub seq_id: SeqId,
-    /// Who was added or removed.
+    /// The users who were added or removed.
     pub changed: Vec<UserId>,
 }
 
 /// A member of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Who.
+    /// The member.
     pub user: UserId,
     /// 1 owner, 2 admin, 3 member.
     pub role: u32,
-    /// The record by which they came.
+    /// The seq_id of the record in which they joined.
     pub join: SeqId,
-    /// What they are called in this group; empty: as everywhere.
+    /// Their nickname in this group. Empty if they have none.
     pub nickname: String,
 }
 
@@ -360,40 +362,40 @@ pub struct Member {
 pub struct MemberPage {
     /// In order of user id.
     pub members: Vec<Member>,
-    /// Where the next page begins; `None`: complete.
+    /// The next page's cursor, or `None` if this is the last page.
     pub next_after: Option<UserId>,
-    /// Members now.
+    /// Current number of members.
     pub member_count: u32,
 }
 
-/// How far a member has received and read.
+/// A member's delivered and read positions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// Where.
+    /// The conversation.
     pub conversation: ConversationId,
-    /// Who.
+    /// The member.
     pub user: UserId,
-    /// Received up to here; 0: not told.
+    /// Received up to here. 0 if not reported.
     pub delivered: SeqId,
-    /// Read up to here; 0: not told.
+    /// Read up to here. 0 if not reported.
     pub read: SeqId,
-    /// Of this user himself: what he keeps of the conversation has changed, on another device too.
+    /// Set in the user's own receipts when their settings for the conversation changed, on this or another device.
     pub kept: Option<Kept>,
 }
 
-/// One part of a session cursor: opaque but for its order.
+/// One slot's position in a session cursor. Values are opaque, but ordered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// Which part.
+    /// The slot.
     pub slot: u32,
-    /// How far.
+    /// The position.
     pub value: u64,
 }
 
 /// A shard, as an administrator sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shard {
-    /// Which.
+    /// The shard's id.
     pub shard: ShardId,
     /// Whether this node leads it.
     pub leading: bool,
@@ -409,38 +411,38 @@ pub struct Shard {
     pub conversations: u64,
     /// Buckets it owns.
     pub buckets: u32,
-    /// Of its state: equal on replicas at the same applied index; empty unless asked for.
+    /// A digest of its state, equal on replicas at the same applied index. Empty unless requested.
     pub digest: Bytes,
-    /// What is wrong with it, in words; none as a rule.
+    /// Descriptions of its current problems. Normally empty.
     pub troubles: Vec<String>,
 }
 
-/// What lies in the segments of a shard that was just sealed.
+/// A summary of a shard's segments just after a seal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SealedShard {
-    /// Which.
+    /// The shard's id.
     pub shard: ShardId,
     /// Seals so far, each in a durable segment.
     pub seals: u64,
-    /// The entry of the last one: everything up to it is in segments.
+    /// The log index of the last seal. Everything up to it is in segments.
     pub upto_index: u64,
-    /// Segments, merged ones counted once.
+    /// Number of segments. Merged segments count as one.
     pub segments: u64,
     /// Records in them.
     pub records: u64,
-    /// Bytes of their files.
+    /// Total size of the input files.
     pub file_bytes: u64,
-    /// From the request to the durable segment.
+    /// Time from the request until the segment was durable.
     pub took: Duration,
 }
 
-/// What a probe measured.
+/// A probe's measurements.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Probe {
-    /// A durable commit on each shard.
+    /// Latency of a durable commit on each shard.
     pub shards: Vec<Duration>,
-    /// One lone append, start to ack.
+    /// Latency of one isolated append, from start to ack.
     pub durable: Duration,
-    /// What is wrong with shards that commit all the same.
+    /// Problems of shards that can still commit.
     pub troubles: Vec<(ShardId, Vec<String>)>,
 }

@@ -1,4 +1,4 @@
-//! `[auth]`: who signs in, and by what.
+//! The `[auth]` section: keys, token lifetimes, registration and external issuers.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,54 +12,54 @@ use super::Span;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AuthConfig {
-    /// Ed25519 key that signs tokens, PEM; empty: `keys/token.pem` in the data directory.
+    /// PEM file with the Ed25519 key that signs tokens. If empty, `keys/token.pem` in the data directory.
     pub token_key_file: PathBuf,
-    /// A former token key whose tokens are still accepted; empty: none.
+    /// A previous token key whose tokens are still accepted. Empty for none.
     pub retired_token_key_file: PathBuf,
-    /// Ed25519 key of administrators, PEM; empty: `keys/admin.pem` in the data directory.
+    /// PEM file with the Ed25519 admin key. If empty, `keys/admin.pem` in the data directory.
     pub admin_key_file: PathBuf,
-    /// How long an access token is good.
+    /// Lifetime of an access token.
     pub access_token_lifetime: Span,
     /// How long a session lasts unless it is refreshed.
     pub refresh_token_lifetime: Span,
-    /// Whether strangers may register.
+    /// Who may register an account.
     pub registration: Registration,
-    /// With `registration` "invite": each of these lets in whoever gives it.
+    /// The invite codes accepted when `registration` is "invite".
     pub invite_codes: Vec<String>,
-    /// What becomes of the messages of a deleted account.
+    /// Policy for the messages of a deleted account.
     pub deletion: Deletion,
-    /// `[auth.issuers.NAME]`, by their names: whose users sign in with its tokens.
+    /// `[auth.issuers.NAME]`: external issuers whose tokens can be used to sign in, by name.
     pub issuers: BTreeMap<String, IssuerOptions>,
 }
 
-/// What becomes of the messages of a deleted account.
+/// Policy for the messages of a deleted account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Deletion {
-    /// Who deletes it says so.
+    /// The deletion request decides.
     Asked,
-    /// They stay, of somebody without a name.
+    /// Messages are kept, with a nameless sender.
     Keep,
-    /// They go with it.
+    /// Messages are erased.
     Erase,
 }
 
 impl Deletion {
-    /// Whether they are erased when that is asked for, or is not.
+    /// Whether messages are erased, given whether the request `asked` for that.
     pub(crate) fn erases(self, asked: bool) -> bool {
         self == Deletion::Erase || (asked && self == Deletion::Asked)
     }
 }
 
-/// Whether strangers may register.
+/// The registration mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Registration {
     /// Anybody who can reach the client port.
     Open,
-    /// Who gives one of the invite codes.
+    /// Anybody with an invite code.
     Invite,
-    /// Only administrators make accounts.
+    /// Only administrators create accounts.
     Closed,
 }
 

@@ -1,4 +1,4 @@
-//! What values have to be to each other for a node to work.
+//! Configuration validation: value ranges and constraints between keys.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -8,16 +8,16 @@ use logstore::RecordKind;
 use super::{Config, MediaStoreName, RoleName};
 use crate::wire::frame::CLIENT_FRAME_BYTES_MAX;
 
-/// Every node keeps what the others say of themselves.
+/// Bounded because every node stores the metadata of all others.
 const ZONE_BYTES_MAX: usize = 64;
-/// The same; every address of a file begins with it.
+/// Bounded for the same reason, and because every media URL begins with it.
 const URL_BYTES_MAX: usize = 256;
 
-/// The key at fault, and why.
+/// The invalid key, and the reason.
 type Fault = (&'static str, String);
 
 impl Config {
-    /// Refuses what cannot work, naming the key.
+    /// Validates the configuration. The error names the invalid key.
     pub fn check(&self) -> Result<(), Fault> {
         self.check_roles()?;
         self.check_addresses()?;
@@ -81,7 +81,7 @@ impl Config {
                 self.listen
             )
         })?;
-        // Where clients are taken, this port takes their tokens too, and never speaks TLS.
+        // On a gateway, the HTTP port also receives client tokens, and it never uses TLS.
         let allowed = is_loopback(self.http) || self.tls.allow_plain_tcp_on_public_addresses;
         require(allowed || !self.has_role(RoleName::Gateway), "http", || {
             format!(
@@ -200,7 +200,7 @@ impl Config {
         require(refresh >= access, "auth.refresh_token_lifetime", || {
             format!("must be at least auth.access_token_lifetime ({access})")
         })?;
-        // A session in the log ends after 30 days without a refresh: a longer token would only promise too much.
+        // A stored session expires after 30 days without a refresh, so a longer-lived token would be misleading.
         require(refresh.0.as_secs() <= 30 * 24 * 3600, "auth.refresh_token_lifetime", || "must be at most 30d".into())
     }
 
@@ -220,7 +220,7 @@ impl Config {
         })
     }
 
-    /// A word that is no level would be taken for the name of a part, and silence all others.
+    /// The log filter would treat a word that is not a level as a module name, and silence all other modules.
     fn check_log(&self) -> Result<(), Fault> {
         const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
         let level_of = |directive: &str| directive.rsplit('=').next().unwrap_or_default().trim().to_ascii_lowercase();
@@ -251,10 +251,10 @@ impl Config {
     }
 }
 
-/// Limits of which 0 says something of its own: for ever, or none.
+/// Limits for which 0 has a special meaning: "forever" or "none".
 const MAY_BE_ZERO: [&str; 3] = ["edit_seconds", "recall_seconds", "push_text_bytes"];
 
-/// The dotted key of a row of the table, for as long as the program runs.
+/// Returns the dotted configuration key of a limit, as a static string.
 fn limit_key(name: &'static str) -> &'static str {
     use std::sync::OnceLock;
     static KEYS: OnceLock<Vec<String>> = OnceLock::new();

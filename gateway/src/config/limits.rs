@@ -1,4 +1,5 @@
-//! The table of limits as the `[limits]` section: one key a row, sizes for rows counted in bytes.
+//! Serialization of the limits table as the `[limits]` section. Each row is a key, and byte limits are written as
+//! sizes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,7 +15,7 @@ pub fn serialize<S: Serializer>(limits: &Limits, serializer: S) -> Result<S::Ok,
     serializer.collect_map(Limits::TABLE.iter().map(|row| (row.name, Row { row, value: value_of(limits, row) })))
 }
 
-/// Reads rows over the defaults; a name that is no row is an error.
+/// Reads limits on top of the defaults. An unknown name is an error.
 pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Limits, D::Error> {
     let mut limits = Limits::default();
     for (name, Size(value)) in BTreeMap::<String, Size>::deserialize(deserializer)? {

@@ -1,4 +1,4 @@
-//! Puts a configuration together: defaults < file < environment < flags.
+//! Configuration loading. In increasing precedence: defaults, file, environment, flags.
 
 use std::path::{Path, PathBuf};
 
@@ -10,66 +10,66 @@ use figment::{Figment, Metadata, Profile, Provider};
 
 use super::Config;
 
-/// Tables below these are named by operators.
+/// Sections whose subtables have operator-chosen names.
 const NAMED: [&str; 2] = ["push.providers", "auth.issuers"];
-/// Stands for any name.
+/// Wildcard for an operator-chosen name.
 const ANY: &str = "*";
 
-/// Where a configuration comes from. The environment is passed in, so that tests need not change theirs.
+/// The configuration's sources. The environment is passed in, so tests need not modify their own.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
     /// `--dev`.
     pub dev: bool,
     /// `--config`.
     pub file: Option<PathBuf>,
-    /// Environment variables; those that do not begin with `SKEIN_` are passed over.
+    /// Environment variables. Those without the `SKEIN_` prefix are ignored.
     pub environment: Vec<(String, String)>,
     /// Flags as (key, value): `("journal.file_bytes", "64MiB")`.
     pub flags: Vec<(String, String)>,
 }
 
-/// Why there is no configuration: which key, from where, and what is wrong with it.
+/// A configuration error, with the key, its source and the problem.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// The file cannot be read.
     #[error("cannot read the configuration file {path}: {why}")]
     Unreadable {
-        /// As given.
+        /// The path, as given.
         path: String,
-        /// What the system said.
+        /// The underlying error.
         why: String,
     },
     /// The file is not TOML.
     #[error("{path} is not TOML: {why}")]
     NotToml {
-        /// As given.
+        /// The path, as given.
         path: String,
-        /// What the parser said.
+        /// The parser's error.
         why: String,
     },
     /// There is no such key.
     #[error("unknown key {key:?} ({origin}){}", nearest.as_ref().map(|it| format!("; did you mean {it:?}?")).unwrap_or_default())]
     UnknownKey {
-        /// Dotted.
+        /// The dotted key.
         key: String,
         /// The file, variable or flag.
         origin: String,
-        /// A key that looks like it.
+        /// A similar known key.
         nearest: Option<String>,
     },
-    /// The value does not do.
+    /// The value is invalid.
     #[error("key {key:?} ({origin}): {why}")]
     BadValue {
-        /// Dotted.
+        /// The dotted key.
         key: String,
         /// The file, variable or flag, or "default".
         origin: String,
-        /// What is wrong.
+        /// The reason.
         why: String,
     },
 }
 
-/// Variables of other commands, which are not keys of a node.
+/// Environment variables that other commands use. They are not node configuration keys.
 pub const NOT_KEYS: [&str; 10] = [
     "SKEIN_ADMIN_KEY",
     "SKEIN_CA",
@@ -83,7 +83,7 @@ pub const NOT_KEYS: [&str; 10] = [
     "SKEIN_TOKEN",
 ];
 
-/// Puts the configuration together and checks it.
+/// Merges the sources and validates the result.
 pub fn load(sources: &Sources) -> Result<Config, ConfigError> {
     let defaults = if sources.dev { Config::dev() } else { Config::default() };
     let known = known_keys(&defaults);
@@ -111,7 +111,7 @@ pub fn load(sources: &Sources) -> Result<Config, ConfigError> {
     Ok(config)
 }
 
-/// Every key that may be said, with a default; of tables that operators name those of one, under [`ANY`].
+/// Returns every valid key with its default. Operator-named tables appear once, under [`ANY`].
 fn known_keys(defaults: &Config) -> Value {
     let [provider, issuer] = NAMED.map(|named| format!("{named}.{ANY}"));
     let kinds = [
@@ -128,7 +128,7 @@ fn known_keys(defaults: &Config) -> Value {
     known.extract().expect("a Config is plain data")
 }
 
-/// What stands for a key among the known ones, and the name that its operator chose.
+/// Replaces the operator-chosen name in a key with the wildcard. Returns the new key and the name.
 fn general(key: &str) -> (String, Option<&str>) {
     let below = |named: &'static str| {
         let (name, rest) = key.strip_prefix(named)?.strip_prefix('.')?.split_once('.')?;
@@ -148,7 +148,7 @@ pub fn keys_of(config: &Config) -> Vec<(String, String)> {
     keys.into_iter().map(|(key, value)| (key, text_of(&value))).collect()
 }
 
-/// One value for one key, and where it was said.
+/// One key's value, and its source.
 struct Layer {
     key: String,
     value: Value,
@@ -156,7 +156,7 @@ struct Layer {
 }
 
 impl Layer {
-    /// Text as the key's type wants it: a key whose default is text takes it as it is, others as TOML would.
+    /// Stores the value as text. `checked` later parses it as TOML would, unless the key's default is a string.
     fn new(key: String, text: &str, origin: String) -> Layer {
         Layer { key, value: Value::from(text), origin }
     }
@@ -183,7 +183,8 @@ impl Provider for Layer {
 }
 
 fn parse_like(default: &Value, text: &str) -> Value {
-    // figment counts letters where it cuts bytes: an escape after a letter outside ASCII makes it panic. Such a text is a text.
+    // figment mixes up character and byte offsets, and panics on an escape after a non-ASCII character. Treat such
+    // input as a plain string.
     let is_text = text.contains('\\') && !text.is_ascii();
     let parsed: Value =
         if is_text { Value::from(text) } else { text.parse().unwrap_or_else(|infallible| match infallible {}) };
@@ -208,7 +209,7 @@ fn flag_layers(sources: &Sources) -> impl Iterator<Item = Layer> + '_ {
     sources.flags.iter().map(|(key, text)| Layer::new(key.clone(), text, format!("flag for {key}")))
 }
 
-/// What the file says, its keys all known.
+/// The contents of the configuration file. All its keys have been checked.
 struct FileLayer {
     path: String,
     data: Map<Profile, Dict>,
@@ -301,7 +302,7 @@ fn unknown_key(key: String, origin: String, known: &Value) -> ConfigError {
     ConfigError::UnknownKey { key, origin, nearest }
 }
 
-/// How many letters have to be put in, taken out or changed to make one of the other.
+/// Levenshtein edit distance.
 fn distance(a: &str, b: &str) -> usize {
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.bytes().enumerate() {

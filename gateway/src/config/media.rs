@@ -1,4 +1,4 @@
-//! `[media]`: where what is uploaded is kept, and for how long.
+//! The `[media]` section: where uploads are stored, and for how long.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,35 +11,36 @@ use super::{Size, Span};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MediaConfig {
-    /// What keeps it.
+    /// The storage backend.
     pub store: MediaStoreName,
-    /// The node's directory; empty: `media` in the data directory.
+    /// The node's media directory. If empty, `media` in the data directory.
     pub directory: PathBuf,
-    /// How clients reach the HTTP port of this node; empty: `http://` and its address, if that is good for them.
+    /// The URL at which clients reach this node's HTTP port. If empty, `http://` plus its address, provided that
+    /// clients can use it.
     pub url: String,
-    /// What may be uploaded; empty: anything.
+    /// The MIME types that may be uploaded. Empty allows all.
     pub types: Vec<String>,
-    /// How long a signed request is good.
+    /// Lifetime of a signed request.
     pub url_lifetime: Span,
-    /// How long something is kept that no message refers to.
+    /// How long a file that no message refers to is kept.
     pub unused_lifetime: Span,
-    /// How often such media is looked for.
+    /// Interval between sweeps for such files.
     pub sweep_every: Span,
-    /// Bytes of the file system that uploads to a directory leave free.
+    /// Free space that uploads to a directory must leave on the file system.
     pub keep_free: Size,
-    /// The other store.
+    /// Settings for the S3 backend.
     pub s3: S3Config,
 }
 
-/// What keeps media.
+/// The media storage backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MediaStoreName {
-    /// A directory of the node.
+    /// A local directory on the node.
     Directory,
-    /// A store that speaks as S3 does.
+    /// An S3-compatible object store.
     S3,
-    /// Nothing: there is no media.
+    /// Media is disabled.
     Off,
 }
 
@@ -47,15 +48,15 @@ pub enum MediaStoreName {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct S3Config {
-    /// As nodes and clients reach it, without a path.
+    /// The URL at which both nodes and clients reach the store, without a path.
     pub endpoint: String,
-    /// Where objects go.
+    /// The bucket that holds the objects.
     pub bucket: String,
-    /// What requests are signed for.
+    /// The region used in request signatures.
     pub region: String,
-    /// Names the key.
+    /// The access key id.
     pub key_id: String,
-    /// A file with its secret.
+    /// A file containing the secret key.
     pub secret_key_file: PathBuf,
 }
 

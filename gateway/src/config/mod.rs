@@ -1,8 +1,10 @@
-//! The configuration of a node: every key, its default, and what it means.
+//! Node configuration: every key, with its default and meaning.
 //!
-//! What always holds: a [`Config`] that came out of [`load`] has been checked; a key that is not in
-//! it is an error that names the key; every key is in `skein.toml` with its default (a test
-//! compares them).
+//! Invariants:
+//!
+//! - A [`Config`] returned by [`load`] has been validated.
+//! - An unknown key is an error that names the key.
+//! - Every key appears in `skein.toml` with its default. A test compares them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -34,55 +36,55 @@ pub use memory::MemoryPlan;
 pub(crate) use memory::resident_bytes;
 pub use units::{Size, Span};
 
-/// A node's configuration, checked.
+/// A node's validated configuration.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// Development mode: loopback only, keys made on the fly, demo accounts. Only a flag sets it.
+    /// Development mode: loopback only, generated keys and demo accounts. Can be set only by a flag.
     #[serde(skip)]
     pub dev: bool,
     /// Keys that were set explicitly to their default values, so that the memory budget must not lower them.
     #[serde(skip)]
     pub explicit_defaults: BTreeSet<String>,
-    /// Where everything the node keeps lies.
+    /// The directory that holds all of the node's data.
     pub data_dir: PathBuf,
-    /// Client protocol.
+    /// Listen address for the client protocol.
     pub listen: SocketAddr,
-    /// Health and metrics; of a gateway every operation, too.
+    /// Listen address for health checks and metrics. On a gateway, it also serves the HTTP API.
     pub http: SocketAddr,
-    /// What this process does.
+    /// The roles this process runs.
     pub roles: Vec<RoleName>,
-    /// Shards of a new node; one that has data keeps the shards it has.
+    /// Number of shards for a new node. A node with existing data keeps its shard count.
     pub shards: u16,
-    /// How long a stopping node waits for what is in flight.
+    /// How long a stopping node waits for requests in flight.
     pub drain_timeout: Span,
-    /// What it takes of its machine.
+    /// Thread and memory settings.
     pub process: ProcessConfig,
     /// Encryption of the client port.
     pub tls: TlsConfig,
-    /// Other nodes.
+    /// Communication with other nodes.
     pub cluster: ClusterConfig,
-    /// A core, for gateways that are processes of their own.
+    /// Settings of a core that serves standalone gateways.
     pub core: CoreConfig,
-    /// A gateway without a core.
+    /// Settings of a standalone gateway.
     pub gateway: GatewayConfig,
     /// The shared journal.
     pub journal: JournalConfig,
     /// Shards and their proposers.
     pub sequencer: SequencerConfig,
-    /// What conversations keep.
+    /// Message retention.
     pub retention: RetentionConfig,
-    /// What is uploaded.
+    /// Media uploads.
     pub media: MediaConfig,
     /// Keys, tokens, registration.
     pub auth: AuthConfig,
-    /// How phones are woken whose users are not connected.
+    /// Push notifications for users who are not connected.
     pub push: PushConfig,
-    /// Other servers that are told what happens here.
+    /// Outgoing webhooks.
     pub webhook: WebhookConfig,
-    /// Who is asked about messages before they are taken.
+    /// The pre-send hook, which checks messages before they are accepted.
     pub before_send: BeforeSendConfig,
-    /// What is written to stderr.
+    /// Logging to stderr.
     pub log: LogConfig,
     /// The table of limits.
     #[serde(with = "limits")]
@@ -93,9 +95,9 @@ pub struct Config {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RoleName {
-    /// Sockets and sessions.
+    /// Holds client connections and sessions.
     Gateway,
-    /// Log, order, deliveries.
+    /// Stores, orders and fans out messages.
     Core,
 }
 
@@ -103,9 +105,9 @@ pub enum RoleName {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ProcessConfig {
-    /// Threads that run connections and shards; 0: one for each core.
+    /// Number of worker threads for connections and shards. 0 means one per CPU core.
     pub workers: u16,
-    /// Whether a core asks the system for memory in pages of 2 MiB.
+    /// Whether a process with the core role requests 2 MiB huge pages.
     pub huge_pages: bool,
     /// The memory budget; `None`: derived from the cgroup limit or the machine's memory. Written only if it is set,
     /// because earlier releases refuse the key.
@@ -117,11 +119,12 @@ pub struct ProcessConfig {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TlsConfig {
-    /// Certificate chain, PEM; empty: no TLS.
+    /// PEM file with the certificate chain. Empty disables TLS.
     pub cert: PathBuf,
     /// Its private key, PEM.
     pub key: PathBuf,
-    /// Without a certificate, `listen` may be something else than loopback only when this is true; so may `http`, which has none.
+    /// Allows plaintext on non-loopback addresses: for `listen` without a certificate, and for `http`, which never uses
+    /// TLS.
     pub allow_plain_tcp_on_public_addresses: bool,
 }
 
@@ -129,15 +132,15 @@ pub struct TlsConfig {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterConfig {
-    /// Where the other nodes of a cluster reach this one.
+    /// Listen address for traffic from other nodes.
     pub listen: SocketAddr,
-    /// The same as the others know it, `host:port`; empty: `listen`.
+    /// The `host:port` advertised to other nodes. If empty, `listen`.
     pub address: String,
-    /// Nodes to ask for a place in their cluster, for a node that has none.
+    /// Nodes to contact in order to join their cluster. Used only by a node that is not yet a member.
     pub join: Vec<String>,
-    /// Where the machine is: what fails together.
+    /// The machine's zone (failure domain).
     pub zone: String,
-    /// By what nodes know each other.
+    /// Certificates with which nodes authenticate each other.
     pub tls: ClusterTlsConfig,
 }
 
@@ -145,7 +148,7 @@ pub struct ClusterConfig {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterTlsConfig {
-    /// Certificate of the cluster's authority, PEM; empty: no TLS between nodes.
+    /// PEM file with the cluster's CA certificate. Empty disables TLS between nodes.
     pub ca: PathBuf,
     /// This node's certificate, PEM.
     pub cert: PathBuf,
@@ -157,7 +160,7 @@ pub struct ClusterTlsConfig {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CoreConfig {
-    /// Where gateways that are processes of their own connect; `None`: none are taken.
+    /// Listen address for standalone gateways. `None` accepts none.
     #[serde(with = "optional")]
     pub listen: Option<SocketAddr>,
 }
@@ -176,17 +179,18 @@ pub struct GatewayConfig {
 pub struct JournalConfig {
     /// Size of one journal file.
     pub file_bytes: Size,
-    /// Most bytes in one block (one group commit).
+    /// Maximum size of a block (one group commit).
     pub block_bytes_max: Size,
-    /// Files kept ready ahead of the active one.
+    /// Number of files preallocated ahead of the active one.
     pub reserve_files: usize,
-    /// Files in use beyond which live entries of the oldest are copied forward.
+    /// When more files than this are in use, the live entries of the oldest are copied forward.
     pub held_files_max: usize,
-    /// Bytes of recent entries kept in memory, all shards together.
+    /// Memory for caching recent entries, across all shards.
     pub tail_cache_bytes: Size,
-    /// Most bytes queued for the writer.
+    /// Maximum bytes queued for the writer.
     pub queue_bytes_max: Size,
-    /// Whether sealed entries stay while `held_files_max` leaves a place for them, so that saves tell what came between them.
+    /// Whether to keep sealed entries while `held_files_max` leaves room, so that a backup can include the entries
+    /// since the previous one.
     pub keep_for_backups: bool,
 }
 
@@ -194,31 +198,31 @@ pub struct JournalConfig {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SequencerConfig {
-    /// Most bytes of commands in one entry.
+    /// Maximum bytes of commands in one entry.
     pub entry_bytes_max: Size,
-    /// Entries of one shard in flight.
+    /// Maximum number of entries in flight per shard.
     pub entries_in_flight: usize,
-    /// Most commands queued at one proposer.
+    /// Maximum number of commands queued at one proposer.
     pub queue_commands_max: usize,
-    /// Most bytes queued at one proposer.
+    /// Maximum bytes queued at one proposer.
     pub queue_bytes_max: Size,
     /// Bytes of applied entries each shard keeps for tail readers.
     pub tail_bytes: Size,
-    /// Bytes of entries after which a generation is sealed.
+    /// A generation is sealed once its entries reach this size.
     pub seal_bytes: Size,
-    /// Log time after which a generation is sealed that is not that large.
+    /// A generation below that size is sealed once it reaches this age, in log time.
     pub seal_age: Span,
-    /// Most bytes a shard may hold unsealed: beyond, that shard refuses new messages.
+    /// Maximum unsealed bytes per shard. Beyond this, the shard refuses new messages.
     pub unsealed_bytes_max: Size,
-    /// Most bytes a second that making segments writes, all shards together.
+    /// Limit on the rate of segment writes, across all shards.
     pub seal_bytes_per_second: Size,
-    /// So many consecutive seals are merged into one segment.
+    /// Number of consecutive seals merged into one segment.
     pub merge_inputs: usize,
-    /// What was trimmed or recalled is gone from segments after this, if no merge comes before.
+    /// Trimmed and recalled data is dropped from segments after this long, unless a compaction drops it sooner.
     pub drop_within: Span,
-    /// Bytes of sealed rows of state kept in memory, all shards together.
+    /// Memory for caching sealed state rows, across all shards.
     pub row_cache_bytes: Size,
-    /// Bytes of sealed blocks kept in memory, all shards together.
+    /// Memory for caching segment blocks, across all shards.
     pub block_cache_bytes: Size,
 }
 
@@ -226,16 +230,16 @@ pub struct SequencerConfig {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RetentionConfig {
-    /// Days that records are kept; 0: for ever.
+    /// Number of days to keep records. 0 means forever.
     pub days: u64,
-    /// Newest records of a conversation that stay; 0: no matter how many.
+    /// Number of newest records to keep per conversation. 0 means no limit.
     pub records: u64,
-    /// How often what need not be kept is trimmed.
+    /// Interval between retention sweeps.
     pub every: Span,
 }
 
 impl RetentionConfig {
-    /// The same for the services.
+    /// Converts the section to the policy type that the services use.
     pub fn policy(&self) -> RetentionPolicy {
         let age_ms = self.days.saturating_mul(24 * 3600 * 1000);
         RetentionPolicy { default: Retention { age_ms, records: self.records }, every: self.every.0 }
@@ -246,7 +250,7 @@ impl RetentionConfig {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PushConfig {
-    /// `[push.providers.NAME]`, by their names.
+    /// `[push.providers.NAME]`: the push providers, by name.
     pub providers: BTreeMap<String, ProviderOptions>,
 }
 
@@ -254,9 +258,9 @@ pub struct PushConfig {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WebhookConfig {
-    /// Whose certificates are good, PEM; empty: whom the machine trusts.
+    /// PEM file with the trusted CA certificates. If empty, the system's roots.
     pub ca_file: PathBuf,
-    /// Whether webhooks of bots, which users name, may be at addresses that are not public.
+    /// Whether bot webhooks, whose URLs are chosen by users, may point to non-public addresses.
     pub bots_reach_private_addresses: bool,
 }
 
@@ -264,19 +268,19 @@ pub struct WebhookConfig {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BeforeSendConfig {
-    /// Where questions go; empty: nobody is asked.
+    /// The hook's URL. Empty disables the hook.
     pub url: String,
-    /// Whose certificates are good, PEM; empty: whom the machine trusts.
+    /// PEM file with the trusted CA certificates. If empty, the system's roots.
     pub ca_file: PathBuf,
-    /// Holds the secrets that questions are signed with, one a line.
+    /// File with the secrets that sign hook requests, one per line.
     pub secret_file: PathBuf,
-    /// So long a message waits for its answer.
+    /// How long a message waits for the hook's response.
     pub deadline: Span,
-    /// What becomes of it without one.
+    /// The action for a message that gets no response.
     pub on_failure: OnFailure,
-    /// In which conversations messages are asked about.
+    /// The conversations whose messages are checked.
     pub conversations: AskedIn,
-    /// Which kinds of them; empty: all.
+    /// The message kinds that are checked. Empty means all.
     pub kinds: Vec<u8>,
 }
 
@@ -284,30 +288,30 @@ pub struct BeforeSendConfig {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LogConfig {
-    /// How lines look.
+    /// The format of log lines.
     pub format: LogFormat,
-    /// What is logged: a level, or directives as `tracing` knows them.
+    /// The log filter: a level, or `tracing` directives.
     pub level: String,
 }
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people on a terminal, one JSON object a line otherwise.
+    /// Human-readable on a terminal, otherwise one JSON object per line.
     Auto,
-    /// For people.
+    /// Human-readable.
     Human,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// Where the admin key lies in a data directory, unless the configuration says otherwise.
+/// The default path of the admin key in a data directory.
 pub fn admin_key_path(data_dir: &Path) -> PathBuf {
     data_dir.join("keys").join("admin.pem")
 }
 
-/// Where the token key lies in a data directory, unless the configuration says otherwise.
+/// The default path of the token key in a data directory.
 pub fn token_key_path(data_dir: &Path) -> PathBuf {
     data_dir.join("keys").join("token.pem")
 }
@@ -342,7 +346,7 @@ impl Default for Config {
                 held_files_max: journal.held_files_max,
                 tail_cache_bytes: Size(journal.tail_cache_bytes as u64),
                 queue_bytes_max: Size(journal.queue_bytes_max as u64),
-                // A start reads all that the journal holds: who makes no backups shall not wait for that.
+                // Startup reads the whole journal. Operators who take no backups should not pay for that.
                 keep_for_backups: false,
             },
             sequencer: SequencerConfig {
@@ -356,11 +360,12 @@ impl Default for Config {
                 seal_age: Span(Duration::from_secs(10 * 60)),
                 unsealed_bytes_max: Size(256 << 20),
                 seal_bytes_per_second: Size(64 << 20),
-                // Fewer cost more writing, more cost reads: a page looks into each segment that holds a part of it.
+                // Fewer inputs cost more writes. More cost more reads, since a page reads every segment that holds part
+                // of it.
                 merge_inputs: 16,
-                // A recall in a large segment costs writing all of it again: once a day bounds that.
+                // A recall rewrites its whole segment, however large. Doing so at most once a day bounds the cost.
                 drop_within: Span(Duration::from_secs(24 * 3600)),
-                // Three eighths for conversations, of some 100 bytes each: a million that are active.
+                // Three eighths of this hold conversations, at about 100 bytes each: a million active ones.
                 row_cache_bytes: Size(256 << 20),
                 block_cache_bytes: Size(256 << 20),
             },
@@ -395,7 +400,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// What `--dev` begins with: few shards, small files and small caches.
+    /// The defaults for `--dev`: few shards, small files and small caches.
     pub fn dev() -> Config {
         let mut config = Config { dev: true, shards: 4, ..Config::default() };
         config.journal.file_bytes = Size(64 << 20);
@@ -411,27 +416,27 @@ impl Config {
         path_or(&self.auth.token_key_file, || token_key_path(&self.data_dir))
     }
 
-    /// The file with the key of administrators.
+    /// The file with the admin key.
     pub fn admin_key_file(&self) -> PathBuf {
         path_or(&self.auth.admin_key_file, || admin_key_path(&self.data_dir))
     }
 
-    /// All of it as TOML that reads back the same.
+    /// Serializes the configuration as TOML that loads back to the same values.
     pub fn to_toml(&self) -> String {
         toml::to_string(self).expect("a Config is plain data with its sections last")
     }
 
-    /// Whether this process does that.
+    /// Whether this process has the role.
     pub fn has_role(&self, role: RoleName) -> bool {
         self.roles.contains(&role)
     }
 
-    /// Whether the client port speaks TLS.
+    /// Whether the client port uses TLS.
     pub fn has_tls(&self) -> bool {
         !self.tls.cert.as_os_str().is_empty()
     }
 
-    /// Where the other nodes reach this one.
+    /// The address advertised to other nodes.
     pub fn cluster_address(&self) -> String {
         match &self.cluster.address {
             said if said.is_empty() => self.cluster.listen.to_string(),
@@ -439,12 +444,12 @@ impl Config {
         }
     }
 
-    /// Whether nodes speak TLS to each other.
+    /// Whether traffic between nodes uses TLS.
     pub fn has_cluster_tls(&self) -> bool {
         !self.cluster.tls.ca.as_os_str().is_empty()
     }
 
-    /// The journal's part, as logstore wants it.
+    /// Converts the `[journal]` section to logstore's options.
     pub fn journal_options(&self) -> JournalOptions {
         JournalOptions {
             file_bytes: self.journal.file_bytes.0,
@@ -453,7 +458,7 @@ impl Config {
             held_files_max: self.journal.held_files_max,
             tail_cache_bytes: self.journal.tail_cache_bytes.bytes(),
             queue_bytes_max: self.journal.queue_bytes_max.bytes(),
-            // Chance and the executor come from where the node is composed.
+            // Randomness and the executor are supplied where the node is composed.
             ..JournalOptions::default()
         }
     }

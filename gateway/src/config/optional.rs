@@ -1,4 +1,4 @@
-//! An address that may be left out: empty text, because every key has a value.
+//! Serialization of an optional address. `None` is the empty string, because every key must have a value.
 
 use std::net::SocketAddr;
 

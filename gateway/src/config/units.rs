@@ -1,4 +1,4 @@
-//! Sizes and spans of time as people write them: "64MiB", "15m".
+//! Human-readable sizes and durations, such as "64MiB" and "15m".
 
 use std::fmt;
 use std::str::FromStr;
@@ -27,7 +27,7 @@ const UNITS: [(&str, u64); 8] = [
 ];
 
 impl Size {
-    /// As a length in memory.
+    /// The size as a `usize`, saturating.
     pub fn bytes(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
     }

@@ -1,6 +1,8 @@
-//! What a client has said of presence that only the memory of a core holds: whether anybody looks at it, and whom it watches.
+//! A connection's presence state that cores hold only in memory: whether the device is in the background, and which
+//! users it watches.
 //!
-//! What always holds: it is what a core has taken, so that the next core can be told; what is over by then is not.
+//! Invariant: this mirrors what a core has accepted, so that it can be registered again at the next core. Expired
+//! watches are left out.
 
 use fanout::tail::Presences;
 use hashbrown::HashMap;
@@ -10,22 +12,22 @@ use prost::Message;
 use crate::wire::operation::Operation;
 use crate::wire::proto;
 
-/// Of one connection.
+/// The presence state of one connection.
 #[derive(Debug, Default)]
 pub struct Attention {
-    /// Whether nobody looks at the device.
+    /// Whether the device is in the background.
     pub in_background: bool,
-    /// Until when. As many as cores let a user watch.
+    /// Expiry time of each watch. Bounded by the cores' limit on watches per user.
     watched: HashMap<UserId, TimeMs>,
 }
 
 impl Attention {
-    /// Whether an operation says something of it.
+    /// Whether an operation changes this state.
     pub fn is_said_by(operation: Operation) -> bool {
         matches!(operation, Operation::SetPresence | Operation::WatchPresence)
     }
 
-    /// A core has taken such a request.
+    /// Records such a request after a core has accepted it.
     pub fn note(&mut self, operation: Operation, body: &[u8], now: TimeMs) {
         if operation == Operation::SetPresence {
             self.in_background = proto::SetPresence::decode(body).is_ok_and(|said| said.background);
@@ -36,7 +38,7 @@ impl Attention {
         }
     }
 
-    /// Whom it watches, in no order.
+    /// The users currently watched, in no particular order.
     pub fn watched(&self, now: TimeMs) -> Vec<UserId> {
         self.watched.iter().filter(|(_, until)| now < **until).map(|(user, _)| *user).collect()
     }

@@ -1,6 +1,7 @@
-//! Brings an attached connection to where its shards are: announces, reads what was missed, hands over to live.
+//! Catch-up for an attached connection: subscribes ("announces") to each shard, reads what was missed, and switches to
+//! live delivery.
 //!
-//! One such task runs per connection at a time, while some shard of it is wanted (see [`super::feed`]).
+//! At most one such task runs per connection, for as long as any of its shards is `Wanted` (see [`super::feed`]).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,13 +18,16 @@ use super::{Connection, SignedIn};
 use crate::core::{Missed, Unannounced};
 use crate::session::Gateway;
 
-/// Answers read at a time: each is memory until it is queued, and one slow shard must not delay all others.
+/// Number of shards caught up concurrently. Each response occupies memory until it is queued, but one slow shard must
+/// not delay all the others.
 const ANSWERS_AT_ONCE: usize = 2;
-/// A client that has not read the half of what is queued for it by then makes room for others, and is given the rest when it has.
+/// If the client has not read its queue down to half within this time, it yields to other connections and gets the rest
+/// once it has.
 const ROOM_WITHIN: Duration = Duration::from_secs(2);
-/// Between attempts at a shard that does not answer, or is behind.
+/// Retry delay for a shard that does not respond or is lagging.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-/// A cursor that is still ahead after this many attempts is not ours: its device is told everything.
+/// A cursor that is still ahead of its shard after this many attempts is treated as invalid, and the device is sent
+/// everything.
 const BEHIND_MAX: u32 = 10;
 
 /// Runs rounds until no shard is wanted.
@@ -37,7 +41,8 @@ pub async fn run(gateway: Arc<Gateway>, connection: Arc<Connection>) {
         if slots.is_empty() {
             return;
         }
-        // The first shard with news goes on in the same place: in a storm the next one is behind everybody else.
+        // The first shard with new data reuses this permit. In a reconnect storm, a new request would queue behind all
+        // others.
         let mut place = follower.place(&gateway).await;
         futures::stream::iter(with_news(&gateway, &follower, slots).await)
             .for_each_concurrent(ANSWERS_AT_ONCE, |slot| catch_up(&gateway, &follower, slot, place.take()))
@@ -45,16 +50,17 @@ pub async fn run(gateway: Arc<Gateway>, connection: Arc<Connection>) {
     }
 }
 
-/// Who is brought up to date.
+/// The connection being caught up.
 struct Follower<'a> {
     connection: &'a Connection,
     who: SignedIn,
-    /// A shard has been behind its cursor.
+    /// Whether its cursor has been found to be ahead of a shard.
     is_ahead: AtomicBool,
 }
 
 impl Follower<'_> {
-    /// A cursor is what a client says: who has one that is waited for does not keep others from their places.
+    /// Acquires a catch-up permit. Cursors come from clients, so a connection whose cursor is ahead uses a separate
+    /// pool and cannot starve the others.
     async fn place<'a>(&self, gateway: &'a Gateway) -> Place<'a> {
         match self.is_ahead.load(Ordering::Relaxed) {
             true => gateway.place_to_wait().await,
@@ -63,7 +69,7 @@ impl Follower<'_> {
     }
 }
 
-/// Announces the connection on all these shards at once. Where it has missed nothing it is caught up by that; the others are returned.
+/// Subscribes to all these shards in one call. That completes catch-up for shards with no new data. Returns the others.
 async fn with_news(gateway: &Gateway, follower: &Follower<'_>, slots: Vec<usize>) -> Vec<usize> {
     let connection = follower.connection;
     let announce = |feed: &mut Feed| slots.iter().filter_map(|slot| feed.announce(*slot)).collect();
@@ -76,7 +82,7 @@ async fn with_news(gateway: &Gateway, follower: &Follower<'_>, slots: Vec<usize>
     others.flatten().unwrap_or_default()
 }
 
-/// One shard, one round. Whatever fails leaves the shard wanted, for the next round.
+/// Runs one round for one shard. Any failure leaves the shard wanted, for the next round.
 async fn catch_up<'a>(gateway: &'a Gateway, follower: &Follower<'_>, slot: usize, mut place: Place<'a>) {
     if place.is_none() {
         place = follower.place(gateway).await;
@@ -93,7 +99,7 @@ async fn catch_up<'a>(gateway: &'a Gateway, follower: &Follower<'_>, slot: usize
     }
 }
 
-/// Between two attempts somebody else has the place.
+/// Releases the permit and waits before the next attempt.
 async fn pause(place: &mut Place<'_>) {
     *place = None;
     tokio::time::sleep(RETRY_AFTER).await;
@@ -142,7 +148,8 @@ fn waits_for(follower: &Follower<'_>, wish: Wish) -> bool {
     follower.connection.update(|s| s.feed.as_ref().is_some_and(|feed| feed.waits_for(wish))).unwrap_or(false)
 }
 
-/// Queues an answer in pieces, each when there is room. `None`: it became void, or the connection closed.
+/// Queues a response in pieces, each when there is room. Returns `None` if the response became obsolete or the
+/// connection closed.
 async fn write(follower: &Follower<'_>, wish: Wish, answer: &Missed, place: &mut Place<'_>) -> Option<()> {
     let connection = follower.connection;
     let mut rows = answer.rows.as_slice();
@@ -163,7 +170,7 @@ async fn write(follower: &Follower<'_>, wish: Wish, answer: &Missed, place: &mut
     .await
 }
 
-/// A place among those that are being brought up to date, as long as the client reads what it is sent.
+/// A catch-up permit. It is held only while the client keeps reading.
 type Place<'a> = Option<SemaphorePermit<'a>>;
 
 async fn piece<T>(

@@ -1,8 +1,12 @@
-//! Carries out what a connection's machine decides: one task that reads, answers and writes.
+//! A connection's I/O task: reads, responds and writes as the connection's state machine decides.
 //!
-//! One loop, one enum of everything that can happen. What always holds: whatever is queued goes out before more is
-//! taken in; frames are not taken while too much of this client is in flight or unread, nor behind a `hello` before that
-//! is answered; an idle connection keeps no large buffer.
+//! It is a single loop over one event enum.
+//!
+//! Invariants:
+//!
+//! - Queued output is written before more input is read.
+//! - No frames are processed while the client has too much in flight or unread, or while a `hello` is unanswered.
+//! - An idle connection keeps no large buffer.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -26,9 +30,9 @@ use crate::session::{Claims, Gateway};
 use crate::wire::frame::{self, Frame, Header};
 use crate::wire::operation::Operation;
 
-/// Bytes of requests in flight of one connection: their frames stay in memory until they are answered.
+/// Maximum bytes of one connection's requests in flight. Their frames stay in memory until they are answered.
 pub(crate) const REQUEST_BYTES_MAX: usize = 4 << 20;
-/// What a closing socket still takes in, and how long, so that a reset does not overtake the farewell.
+/// Time and byte limits on reading from a closing socket. Reading prevents a TCP reset from overtaking the last frames.
 const LINGER: Duration = Duration::from_secs(1);
 const LINGER_BYTES: usize = 1 << 20;
 
@@ -55,23 +59,23 @@ pub async fn drive<S: AsyncRead + AsyncWrite + Unpin>(stream: S, gateway: Arc<Ga
     driver.farewell().await;
 }
 
-/// What can happen to a connection.
+/// An event on a connection.
 enum Event {
-    /// Bytes were read, or frames that had to wait can be taken.
+    /// Bytes were read, or buffered frames can now be processed.
     Received,
-    /// A `hello` is answered: by whom it was, unless it was refused.
+    /// A `hello` was answered. Holds the caller's claims, unless it was refused.
     Greeted(Option<Claims>),
     /// The other side has closed.
     Gone,
     /// The socket failed.
     Broken(std::io::Error),
-    /// Somebody wants nothing new to be begun.
+    /// A drain was requested, so no new requests may start.
     Drain,
     /// Everything is written and the connection is to close.
     Finished,
-    /// A reader that lagged has drained.
+    /// A lagging client has read enough of its queue to catch up.
     Drained,
-    /// A deadline has come.
+    /// A deadline has passed.
     Deadline,
 }
 
@@ -137,7 +141,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
         self.timer.as_mut().poll(cx).map(|()| Event::Deadline)
     }
 
-    /// Writes until nothing is left or the socket takes no more.
+    /// Writes until nothing is left or the socket would block.
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
         loop {
             if self.writing.is_empty()
@@ -160,7 +164,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
         }
     }
 
-    /// Takes what is queued and hears what others want.
+    /// Takes the queued output and handles instructions from other tasks.
     fn collect(&mut self) -> Option<Event> {
         let orders = self.connection.collect(&mut self.writing);
         if orders.drain && self.machine.begins_draining() {
@@ -189,7 +193,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
         }
     }
 
-    /// TLS keeps what it has encrypted until it is flushed.
+    /// Flushes the stream, because TLS buffers encrypted data until then.
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
         if !self.unflushed {
             return Poll::Pending;
@@ -198,7 +202,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
             Poll::Ready(Ok(())) => {
                 self.unflushed = false;
                 self.machine.progressed(false, Instant::now());
-                // What ordered the end may have been heard before this was flushed.
+                // The instruction to close may have arrived before this flush.
                 if self.machine.is_open() { Poll::Pending } else { Poll::Ready(Event::Finished) }
             }
             Poll::Ready(Err(error)) => Poll::Ready(Event::Broken(error)),
@@ -216,7 +220,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
             && self.connection.takes_requests(limits.requests_in_flight as usize, REQUEST_BYTES_MAX)
     }
 
-    /// Replies have as much room again as pushes; a client that reads neither gets no more of them.
+    /// Responses may use twice the allowance for pushes. A client that reads neither gets no more responses.
     fn has_reply_room(&self) -> bool {
         self.writing.is_empty()
             || self.writing.len() - self.written + self.connection.queued_bytes() <= 2 * self.connection.allowance()
@@ -234,7 +238,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
         }
     }
 
-    /// Takes whole frames off what was read, as long as they may be begun.
+    /// Decodes and starts buffered requests for as long as the limits allow.
     fn take_frames(&mut self) {
         self.more = false;
         let now = Instant::now();
@@ -271,7 +275,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
         }
     }
 
-    /// Begins a request that may be asked for. What is quick is done here; what waits gets a task of its own.
+    /// Starts an admitted request. Quick work is done inline, and anything that waits gets its own task.
     fn begin(&mut self, operation: Operation, header: Header, body: Bytes) -> Result<(), Fault> {
         match operation {
             Operation::Hello => {
@@ -304,7 +308,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
         self.rearm();
     }
 
-    /// What time has done; `false`: the connection is over.
+    /// Handles timeouts. Returns `false` if the connection must end.
     fn keep_time(&mut self) -> bool {
         match self.machine.elapsed(Instant::now(), self.gateway.now()) {
             Some(End::Silent(why)) => {
@@ -315,7 +319,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
             None => {
                 self.rest();
                 self.rearm();
-                // Also of who follows his system log: not every end of a session is told there, and some come with what was missed.
+                // Needed even if the user follows their system log: not every sign-out is reported there, and some
+                // arrive during catch-up.
                 self.gateway.check_session(&self.connection);
             }
         }
@@ -327,7 +332,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
         self.timer.as_mut().reset(TokioInstant::from_std(deadline));
     }
 
-    /// Gives back the memory of buffers that are empty.
+    /// Frees empty buffers.
     fn rest(&mut self) {
         self.inbound.rest();
         if self.writing.is_empty() && self.writing.capacity() > QUIET_BUFFER_BYTES {
@@ -336,7 +341,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
         self.connection.rest();
     }
 
-    /// Closes the socket so that the other side can read all that was written, whatever it still sends.
+    /// Closes the socket so that the peer can read everything written, even if it is still sending.
     async fn farewell(&mut self) {
         let linger = async {
             if self.stream.shutdown().await.is_err() {

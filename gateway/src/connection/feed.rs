@@ -43,58 +43,58 @@ use crate::wire::convert;
 use crate::wire::frame::{self, FLAG_PUSH};
 use crate::wire::operation::Operation;
 
-/// Frames of an entry end soon after this many bytes: clients take up to 1 MiB, and a record has at most 64 KiB.
+/// Target size of an entry's frames. Clients accept up to 1 MiB, and a record is at most 64 KiB.
 const FRAME_BYTES: usize = 128 << 10;
-/// A hole that so many readings of the log have not filled is no hole but how the log is.
+/// A gap that remains after this many reads of the log is accepted as really being in the log.
 const HOLES_MAX: u8 = 3;
 
-/// A record of a live entry: where its bytes are, and what decides whether they are written.
+/// A record in a live entry: the location of its bytes, and the fields that decide whether it is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Spot {
     /// Its conversation.
     pub conversation: ConversationId,
-    /// Its place there.
+    /// Its position in the conversation.
     pub seq: SeqId,
-    /// The connection it came over.
+    /// The connection that sent it.
     pub origin: ConnectionId,
-    /// Whether it says something beside its content, and may call somebody.
+    /// Whether it has extras, and so may mention a user.
     pub has_extras: bool,
-    /// Where its bytes begin, as an element of `Deliver.records`.
+    /// Start offset of its bytes, encoded as an element of `Deliver.records`.
     pub start: u32,
-    /// Where they end.
+    /// End offset.
     pub end: u32,
 }
 
-/// What the caller has to do after an event.
+/// The action that the caller must take after an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Then {
     /// Nothing.
     Nothing,
-    /// Run rounds until [`Feed::begin_round`] has nothing left. Said once until then.
+    /// Run rounds until [`Feed::begin_round`] returns nothing. Not returned again until then.
     CatchUp,
-    /// Call [`Feed::write_heads`] in a moment.
+    /// Call [`Feed::write_heads`] shortly.
     TellHeads,
 }
 
 impl Then {
-    /// What two events ask for together.
+    /// Combines the actions of two events.
     pub fn or(self, other: Then) -> Then {
         if self == Then::CatchUp || other == Then::Nothing { self } else { other }
     }
 }
 
-/// The bounds a feed keeps.
+/// A feed's memory limits.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// Bytes queued beyond which the reader lags.
+    /// The client counts as lagging once this many bytes are queued.
     pub outbound_bytes: usize,
-    /// Bytes held for the connection while its shards wait for answers.
+    /// Maximum bytes held for the connection while its shards await subscription responses.
     pub hold_bytes: usize,
 }
 
 impl Bounds {
-    /// As the table of limits says.
+    /// Reads the bounds from the limits table.
     pub fn new(limits: &Limits) -> Bounds {
         Bounds { outbound_bytes: limits.outbound_bytes as usize, hold_bytes: limits.attach_hold_bytes as usize }
     }
@@ -121,7 +121,7 @@ impl Slot {
     }
 }
 
-/// An attached connection's side of the tails.
+/// An attached connection's delivery state for all shards.
 pub struct Feed {
     connection: ConnectionId,
     shards: Arc<[ShardId]>,
@@ -129,9 +129,9 @@ pub struct Feed {
     positions: Positions,
     own: Own,
     interest: Interest,
-    /// An answer left open what became of its messages: own records are written as everybody's are.
+    /// Set once a send ended with an unknown outcome. The connection's own records are then delivered like any others.
     gives_own: bool,
-    /// Shards became wanted where nobody could be told.
+    /// Shards became wanted at a point where no catch-up could be started.
     owes_round: bool,
     bounds: Bounds,
     lagging: bool,
@@ -139,7 +139,7 @@ pub struct Feed {
 }
 
 impl Feed {
-    /// A connection that has been told `cursors`, one a shard. Its caller runs rounds at once.
+    /// Creates a feed at `cursors`, one per shard. The caller must start running rounds immediately.
     pub fn new(connection: ConnectionId, shards: Arc<[ShardId]>, cursors: &[LogIndex], bounds: Bounds) -> Feed {
         debug_assert_eq!(shards.len(), cursors.len());
         let slot = |&taken: &LogIndex| Slot { taken, reached: LogIndex(0), stage: Stage::Wanted, round: 0, holes: 0 };
@@ -158,28 +158,30 @@ impl Feed {
         }
     }
 
-    /// From now on the client wants bodies of these conversations. What waits of those before is told first: it is older than what comes.
+    /// Changes which conversations the client receives in full. Pending heads are written first, because they are older
+    /// than what follows.
     pub fn set_interest(&mut self, interest: Interest, out: &mut BytesMut) {
         self.interest.write_heads(out);
         self.interest = interest;
     }
 
-    /// Writes how far conversations are of which the client wants no bodies, if it was not told yet.
+    /// Writes the pending heads of conversations that the client does not receive in full.
     pub fn write_heads(&mut self, out: &mut BytesMut) {
         self.interest.write_heads(out);
     }
 
-    /// So many bytes may be queued from now on: fewer while all connections together have too much.
+    /// Sets the queue limit. It is lowered while the total queued for all connections is too high.
     pub fn allow(&mut self, outbound_bytes: usize) {
         self.bounds.outbound_bytes = outbound_bytes;
     }
 
-    /// The client has not read for a while what an answer to an announcement had for it. What is left of that is read again later.
+    /// Pauses catch-up because the client has stopped reading a subscription response. The remainder is read again
+    /// later.
     pub fn give_way(&mut self) {
         self.lag();
     }
 
-    /// A live entry has come for this connection. `bytes` is what the spots point into.
+    /// Handles a live entry for this connection. The spots point into `bytes`.
     pub fn entry<'a>(
         &mut self,
         slot: usize,
@@ -195,7 +197,7 @@ impl Feed {
                 self.hold(slot, index, spots, bytes);
                 Then::Nothing
             }
-            // The dispatcher was behind the answer, which holds this entry.
+            // The dispatcher was behind the subscription response, which already included this entry.
             Stage::Live if index <= taken => Then::Nothing,
             Stage::Live if out.len() >= self.bounds.outbound_bytes => {
                 self.lag();
@@ -212,19 +214,19 @@ impl Feed {
         }
     }
 
-    /// What all shards hold.
+    /// Total bytes held across all shards.
     fn held_bytes(&self) -> usize {
         let held = |slot: &Slot| if let Stage::Holding(held) = &slot.stage { held.bytes } else { 0 };
         self.slots.iter().map(held).sum()
     }
 
-    /// A send was taken from this connection; it is answered, or left open, once.
+    /// Registers a send from this connection. It must later be reported exactly once, as answered or left open.
     pub fn send_begun(&mut self) -> SendNumber {
         self.own.begin()
     }
 
-    /// The answer to a send has been written, and it tells the place of every message that has one. What the cursor did
-    /// not pass because of it, it passes now.
+    /// Handles a written send response that gives the seq_id of every stored message. The cursor can now pass the
+    /// records that were waiting for it.
     pub fn send_answered(&mut self, number: SendNumber, out: &mut BytesMut) {
         self.interest.write_heads(out);
         let (slots, shards) = (&self.slots, &self.shards);
@@ -249,7 +251,7 @@ impl Feed {
         }
     }
 
-    /// Whether the reader lags: live entries of all shards are dropped.
+    /// Whether the client is lagging. Live entries of all shards are then dropped.
     pub fn lags(&self) -> bool {
         self.lagging
     }
@@ -259,8 +261,8 @@ impl Feed {
         !self.lagging && out.len() < self.bounds.outbound_bytes
     }
 
-    /// Whether cursors of the connection's own user are to be queued. They are no hints: a later step would pass them, and no attach would tell
-    /// them. So they go beyond the bound, and the reader lags from then on.
+    /// Whether to queue the user's own receipts. They are not optional hints: a later step would pass them, and no
+    /// attach would resend them. So they may exceed the queue limit, after which the client counts as lagging.
     pub fn takes_own_cursors(&mut self, out: &BytesMut) -> bool {
         let takes = !self.lagging;
         if out.len() >= self.bounds.outbound_bytes {
@@ -269,8 +271,8 @@ impl Feed {
         takes
     }
 
-    /// What the user keeps of a conversation has changed, and is told at once. An answer that is on its way may have a row from before that, which
-    /// the device would take for newer: another one follows it.
+    /// Handles a change to the user's conversation settings, which is pushed immediately. A subscription response in
+    /// flight may hold an older row that the device would treat as newer, so another round follows it.
     pub fn kept_changed(&mut self) {
         for slot in &mut self.slots {
             if let Stage::Holding(held) = &mut slot.stage {
@@ -279,14 +281,14 @@ impl Feed {
         }
     }
 
-    /// The tail of a shard was cut: what lies below its floor is known to the log alone.
+    /// Handles a reset of a shard's tail. Entries below the tail's floor are now available only from the log.
     pub fn reset(&mut self, slot: usize) -> Then {
         self.slots[slot].stage = Stage::Wanted;
         self.wanted()
     }
 
-    /// Another core is followed, which can go on from these entries, if any, of each shard. A connection that is live on all of those
-    /// shards goes on there; every other announces itself. Returns whether it goes on.
+    /// Handles a change of core. `upto` gives the entry, if any, from which the new core can resume each shard. The
+    /// connection resumes if it is live on all of those shards, and resubscribes otherwise. Returns whether it resumes.
     pub fn follow_anew(&mut self, upto: &[Option<LogIndex>]) -> (bool, Then) {
         let is_live = |(slot, upto): (&Slot, &Option<LogIndex>)| upto.is_none() || matches!(slot.stage, Stage::Live);
         let goes_on = upto.iter().any(Option::is_some) && self.slots.iter().zip(upto).all(is_live);
@@ -294,7 +296,7 @@ impl Feed {
         (goes_on, announced.map(|slot| self.reset(slot)).fold(Then::Nothing, Then::or))
     }
 
-    /// What was queued has been read down to `queued` bytes; a reader that lagged may catch up.
+    /// Notes that the queue has shrunk to `queued` bytes, so a lagging client may catch up.
     pub fn drained(&mut self, queued: usize) -> Then {
         let catches_up = self.lagging && queued <= self.bounds.outbound_bytes / 4;
         if !catches_up && !self.owes_round {
@@ -305,7 +307,8 @@ impl Feed {
         self.wanted()
     }
 
-    /// Writes what of an entry this connection has not got. At a hole the entry stops, and with it the cursor.
+    /// Writes the records of an entry that this connection does not have yet. Stops at a gap, without advancing the
+    /// cursor.
     fn write_entry<'a>(
         &mut self,
         slot: usize,
@@ -371,7 +374,7 @@ impl Feed {
         Check::Skip
     }
 
-    /// The reader lags: nothing more is queued for it, and the log tells it what it misses from here on.
+    /// Marks the client as lagging. Nothing more is queued, and it later gets what it missed from the log.
     fn lag(&mut self) {
         self.lagging = true;
         self.slots.iter_mut().for_each(|slot| slot.stage = Stage::Wanted);
@@ -397,7 +400,7 @@ fn put_step(out: &mut BytesMut, shard: ShardId, told: LogIndex) {
     prost::encoding::message::encode(2, &convert::step(shard, told), out);
 }
 
-/// Ends a frame; one without a body has nothing to say.
+/// Finishes a frame, or drops it if its body is empty.
 fn finish_or_drop(out: &mut BytesMut, start: usize) {
     if out.len() == start + frame::HEADER_BYTES {
         out.truncate(start);

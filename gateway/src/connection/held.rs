@@ -1,23 +1,23 @@
-//! Live entries that wait for the answer to an announcement.
+//! Live entries buffered while a subscription response is pending.
 //!
-//! What always holds: what all shards of a connection hold together is bounded; a shard whose entry does not fit any more
-//! gives up what it holds, and is announced again.
+//! Invariant: the total held across a connection's shards is bounded. A shard whose next entry does not fit discards
+//! what it holds and is subscribed again.
 
 use logstore::id::LogIndex;
 
 use super::feed::Spot;
 
-/// What an entry costs in memory while held, beside its bytes.
+/// Memory overhead of a held entry, in addition to its bytes.
 const ENTRY_BYTES: usize = 128;
 
-/// What one shard holds.
+/// The entries held for one shard.
 #[derive(Default)]
 pub(super) struct Held {
     /// In order.
     pub(super) entries: Vec<HeldEntry>,
     /// Counted against the connection's bound.
     pub(super) bytes: usize,
-    /// Nothing is held any more: something did not fit, or the answer is overtaken.
+    /// Holding was abandoned, because an entry did not fit or the pending response became stale.
     pub(super) is_given_up: bool,
 }
 
@@ -29,7 +29,7 @@ pub(super) struct HeldEntry {
 }
 
 impl Held {
-    /// Keeps an entry if it fits into `room`, the bytes that the connection may hold beside what it holds already.
+    /// Keeps an entry if it fits in `room`, the connection's remaining budget in bytes.
     pub(super) fn keep<'a>(
         &mut self,
         index: LogIndex,
@@ -48,7 +48,7 @@ impl Held {
         self.entries.push(HeldEntry::copy(index, spots, bytes));
     }
 
-    /// Holds nothing any more: the shard is announced again when its answer has come.
+    /// Discards the held entries. The shard is subscribed again after its response arrives.
     pub(super) fn give_up(&mut self) {
         *self = Held { is_given_up: true, ..Held::default() };
     }

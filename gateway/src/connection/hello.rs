@@ -1,4 +1,4 @@
-//! `hello`, and `ping`.
+//! Handlers for `hello` and `ping`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,20 +17,21 @@ use crate::wire::frame::{self, FLAG_PUSH, FLAG_RESPONSE, Header};
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto};
 
-/// A stable name of an installation is no longer than this.
+/// Maximum length of a device name.
 pub(crate) const DEVICE_BYTES_MAX: usize = 64;
-/// Of what a client calls itself so much is kept.
+/// The client's name is truncated to this length.
 pub(crate) const CLIENT_CHARS_MAX: usize = 64;
-/// Steps a cursor may have: as many as there can be shards.
+/// Maximum number of steps in a cursor. Equals the maximum number of shards.
 pub(crate) const STEPS_MAX: usize = 4096;
-/// How long a client waits while nobody can say whether it is signed in still. It is let in then, and who is not is found out later.
+/// How long to wait for confirmation that a session is still valid. After that the client is admitted, and the session
+/// is checked later.
 const KNOWN_WITHIN: Duration = Duration::from_secs(2);
 /// The client does not want `receipts` pushes.
 const WITHOUT_RECEIPTS: &str = "without_receipts";
-/// What this side knows; the answer to `hello` names those that both do.
+/// The capabilities this server supports. The `hello` reply lists those that both sides support.
 const CAPABILITIES: &[&str] = &[WITHOUT_RECEIPTS];
 
-/// Answers a `hello`, and says for whom it speaks, unless it is refused.
+/// Answers a `hello`. Returns the caller's claims, unless it is refused.
 pub(super) async fn answer(
     gateway: Arc<Gateway>,
     connection: Arc<Connection>,
@@ -48,7 +49,7 @@ pub(super) async fn answer(
     }
 }
 
-/// Signs a connection in, answers, and begins to attach it if that is asked for. Nothing of this is done for who is signed in no more.
+/// Signs a connection in, replies, and starts attaching it if requested. Does none of this if the session has ended.
 pub(super) async fn greet(
     gateway: &Arc<Gateway>,
     connection: &Arc<Connection>,
@@ -59,7 +60,7 @@ pub(super) async fn greet(
     check(&request)?;
     let (claims, is_known) = gateway.admit(connection, &request.token, KNOWN_WITHIN).await?;
     if request.attach {
-        // It is told what it could read.
+        // Attaching delivers records, so it requires permission to read history.
         claims.role.check(Operation::History)?;
     }
     let conversations_max = gateway.limits().interest_conversations;
@@ -137,11 +138,11 @@ fn reply(gateway: &Gateway, connection: &Connection, request: &proto::Hello, cla
     }
 }
 
-/// What a device says it has been told.
+/// A device's position, according to its cursor.
 enum Told {
-    /// One index a shard.
+    /// One log index per shard.
     Cursors(Vec<LogIndex>),
-    /// Something of another history: it keeps what the reset lists and is told everything.
+    /// The cursor belongs to another history. The device keeps what the reset lists and is sent everything.
     Otherwise(proto::CursorReset),
 }
 
@@ -161,11 +162,11 @@ fn cursors(gateway: &Gateway, cursor: Option<&proto::Cursor>) -> Result<Told, Fa
         return Err(Fault::new(Code::TooMany, format!("a cursor of more than {STEPS_MAX} steps")));
     }
     if HistoryId(convert::id16(&cursor.history, "cursor.history")?) != gateway.history() {
-        // No history is older than this one's beginning: nothing of another is kept.
+        // This history has no ancestor, so nothing from another history is kept.
         let history = convert::id_bytes(gateway.history().0);
         return Ok(Told::Otherwise(proto::CursorReset { history, forks: Vec::new() }));
     }
-    // A slot that is not here is no reason to lock a device out: it is told the more.
+    // An unknown slot is no reason to reject the device. It is just sent more data.
     for step in &cursor.steps {
         if let Some(slot) = gateway.slot(step.slot) {
             told[slot] = told[slot].max(LogIndex(step.value));

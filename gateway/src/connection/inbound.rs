@@ -1,8 +1,8 @@
-//! What was read and is not taken yet, in buffers that are used again.
+//! A connection's read buffers, which are recycled.
 //!
-//! Messages are slices of the buffer they were read into, until the log has them. A busy connection would therefore
-//! ask the allocator for a new buffer with every read, and the kernel to clear its pages. Instead it goes round a few
-//! buffers: one that nothing points into any more is read into again. An idle connection waits without one.
+//! Messages remain slices of their read buffer until they are in the log. A busy connection would therefore allocate a
+//! new buffer for every read, and the kernel would have to zero its pages. Instead it rotates through a few buffers,
+//! reusing one once nothing points into it. An idle connection has no buffer.
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,14 +12,14 @@ use std::task::{Context, Poll, ready};
 use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
-/// Holds what a quiet connection says now and then.
+/// Enough for the occasional frames of a quiet connection.
 const SIZE_MIN: usize = 512;
-/// Holds the largest frame and as much again.
+/// Twice the largest frame.
 const SIZE_MAX: usize = 128 << 10;
-/// Buffers kept while messages point into them: what a pipelining sender has on its way to the log.
+/// Maximum number of buffers kept while messages point into them. Covers what a pipelining sender has in flight.
 const RESTING_MAX: usize = 4;
 
-/// The bytes of a connection between its socket and its frames.
+/// Bytes read from the socket but not yet decoded into frames.
 pub(super) struct Inbound {
     current: BytesMut,
     resting: VecDeque<BytesMut>,
@@ -31,12 +31,12 @@ impl Inbound {
         Inbound { current: BytesMut::new(), resting: VecDeque::new(), size: SIZE_MIN }
     }
 
-    /// Where frames are taken from.
+    /// The buffer to decode frames from.
     pub(super) fn bytes(&mut self) -> &mut BytesMut {
         &mut self.current
     }
 
-    /// Reads what has come, and tells how much; 0: the other side has closed.
+    /// Reads available bytes and returns their count. 0 means the peer has closed.
     pub(super) fn poll_read(
         &mut self,
         stream: &mut (impl AsyncRead + Unpin),
@@ -54,7 +54,7 @@ impl Inbound {
         Poll::Ready(Ok(count))
     }
 
-    /// The same without a buffer: there is one once something has come.
+    /// Like `poll_read`, when there is no buffer. Allocates one only once data has arrived.
     fn poll_first(&mut self, stream: &mut (impl AsyncRead + Unpin), cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let mut bytes = [0; SIZE_MIN];
         let mut first = ReadBuf::new(&mut bytes);
@@ -67,7 +67,7 @@ impl Inbound {
         Poll::Ready(Ok(first.filled().len()))
     }
 
-    /// Where to read into: there is room for at least a quarter of the present size.
+    /// Returns the buffer to read into, with room for at least a quarter of the current size.
     pub(super) fn room(&mut self) -> &mut BytesMut {
         if self.current.capacity() - self.current.len() < self.size / 4 {
             self.make_room();
@@ -75,16 +75,16 @@ impl Inbound {
         &mut self.current
     }
 
-    /// A read took all the room there was: more at a time from now on.
+    /// Increases the buffer size after a read has filled all available room.
     fn was_filled(&mut self) {
         if self.size < SIZE_MAX {
             self.size = (self.size * 4).min(SIZE_MAX);
-            // They are too small now, and would keep out those that are not.
+            // The old buffers are too small now, and would crowd out larger ones.
             self.resting.clear();
         }
     }
 
-    /// Gives memory back; what was read of a frame stays.
+    /// Frees the buffers, except one that holds a partial frame.
     pub(super) fn rest(&mut self) {
         self.resting = VecDeque::new();
         self.size = SIZE_MIN;
@@ -106,7 +106,7 @@ impl Inbound {
         }
     }
 
-    /// A buffer that nothing points into.
+    /// Returns a buffer that nothing points into.
     fn unused(&mut self, bytes: usize) -> BytesMut {
         let bytes = bytes.max(self.size);
         let free = self.resting.iter_mut().position(|buffer| buffer.try_reclaim(bytes));

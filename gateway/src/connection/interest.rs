@@ -1,7 +1,10 @@
-//! Of which conversations a client wants bodies as they come. Of the others it is told how far they are.
+//! Interest: the conversations whose messages a client receives in full. For the others, it receives only their heads.
 //!
-//! What always holds: what a client was not told of is not passed by its cursor: heads are written before the step that covers them; no
-//! head is behind what was written before it; what mentions or answers the user is written wherever he looks.
+//! Invariants:
+//!
+//! - The cursor never passes something the client was not sent: heads are written before the step that covers them.
+//! - A head is never behind a record written before it.
+//! - A message that mentions or replies to the user is always written in full.
 
 use std::sync::Arc;
 
@@ -19,28 +22,28 @@ use crate::wire::frame::{self, FLAG_PUSH, Header};
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto, record};
 
-/// What a client wants, and what it is still to be told of the rest.
+/// A client's interest, and the pending heads of the other conversations.
 #[derive(Default)]
 pub struct Interest {
-    /// Who looks.
+    /// The connection's user.
     user: UserId,
-    /// Of no conversation but `except`; else of all but those.
+    /// If set, only the conversations in `except` are received in full. Otherwise all but those are.
     is_passive: bool,
     except: HashSet<ConversationId>,
     heads: HashMap<ConversationId, Head>,
 }
 
-/// How far a conversation is, to be told.
+/// A conversation's head, waiting to be sent.
 #[derive(Default)]
 struct Head {
     seq: SeqId,
     ordinal: Ordinal,
-    /// One of the messages that it counts mentions or answers the user.
+    /// Whether any message it covers mentions or replies to the user.
     mentioned: bool,
 }
 
 impl Interest {
-    /// What a client says; an error if it names too many, or none that there could be.
+    /// Parses a client's request. Fails if it names too many conversations or an invalid id.
     pub fn read(user: UserId, said: &proto::SetInterest, conversations_max: u64) -> Result<Interest, Fault> {
         if said.except.len() as u64 > conversations_max {
             return Err(Fault::new(Code::TooMany, format!("at most {conversations_max} conversations are named")));
@@ -54,8 +57,9 @@ impl Interest {
         self.is_passive != (!self.except.is_empty() && self.except.contains(&conversation))
     }
 
-    /// Takes a message whose body is not wanted, and only notes how far its conversation is. Of those that concern the user that is noted,
-    /// too, but they are told, and records that are no messages always are.
+    /// Absorbs a message whose body is not wanted, updating only its conversation's head, and returns `true`. Messages
+    /// that mention or reply to the user update the head but are still delivered. Records that are not messages are
+    /// always delivered.
     pub fn takes(&mut self, spot: &Spot, bytes: &[u8]) -> bool {
         if !self.is_without(spot.conversation) {
             return false;
@@ -73,7 +77,7 @@ impl Interest {
         !concerns
     }
 
-    /// Whether a record that was missed is told; by the same rule.
+    /// Whether a missed record is delivered during catch-up, by the same rule.
     pub fn wants(&self, Record { head, body }: &Record) -> bool {
         if !self.is_without(head.conversation) || !head.kind.is_countable() {
             return true;
@@ -81,12 +85,12 @@ impl Interest {
         head.kind.has_extras() && head.sender != self.user && Extras::of(head.kind, body).concerns(self.user)
     }
 
-    /// Whether something is to be told.
+    /// Whether any heads are pending.
     pub fn has_heads(&self) -> bool {
         !self.heads.is_empty()
     }
 
-    /// Appends what waits, if anything does.
+    /// Appends a frame with the pending heads, if there are any.
     pub fn write_heads(&mut self, out: &mut BytesMut) {
         if self.heads.is_empty() {
             return;
@@ -102,7 +106,7 @@ impl Interest {
     }
 }
 
-/// Answers a client that changes its interest.
+/// Handles a request to change the connection's interest.
 pub(super) fn set(
     gateway: &Gateway,
     connection: &Arc<Connection>,

@@ -1,12 +1,13 @@
-//! The life of a connection, without a socket: what may be asked when, and when time ends it.
+//! The connection state machine, without I/O: which operations are allowed in each phase, and when timeouts end the
+//! connection.
 //!
 //! ```text
 //!           hello              drain             close
 //!    New ───────────▶ Ready ───────────▶ Draining ─────────▶ Closed      (drain and close also from before)
 //! ```
 //!
-//! What always holds: time is an argument; nothing here reads, writes, waits or asks a clock. What other connections
-//! and shards have to do with it (attach, deliveries) is in [`super::feed`].
+//! Invariant: time is passed in. Nothing here reads, writes, waits or reads a clock. Attach and delivery, which involve
+//! shards and other connections, are in [`super::feed`].
 
 use std::time::{Duration, Instant};
 
@@ -18,10 +19,11 @@ use crate::wire::operation::{Operation, Who};
 
 /// How long a closing connection may take to read what is left for it.
 const FAREWELL: Duration = Duration::from_secs(5);
-/// Looked at least this often, so that a token's end or a stall is noticed soon after it is due; more often where a stall may be shorter.
+/// Maximum interval between checks, so that token expiry or a stall is noticed promptly. A shorter stall timeout
+/// shortens it.
 const LOOK_AT_LEAST: Duration = Duration::from_secs(30);
 
-/// Where a connection is in its life.
+/// A connection's lifecycle phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     New,
@@ -30,43 +32,43 @@ enum Phase {
     Closed,
 }
 
-/// Who speaks.
+/// The identity behind a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller {
     /// The account; 0 before `hello`.
     pub user: UserId,
-    /// What the token allows.
+    /// The token's role.
     pub role: Role,
-    /// The session that the token is of; 0: none.
+    /// The token's session, or 0 if it has none.
     pub session: u64,
-    /// Without a session: how often everybody had been signed out of the account when the token was made.
+    /// For a token without a session: how many times the account had been signed out everywhere when it was issued.
     pub sign_outs: u64,
-    /// The connection that it comes over; 0: none.
+    /// The connection the request arrived on, or 0 if there is none.
     pub connection: ConnectionId,
 }
 
 impl Caller {
-    /// Somebody who has not said who he is.
+    /// An unauthenticated caller.
     pub const NOBODY: Caller =
         Caller { user: UserId(0), role: Role::User, session: 0, sign_outs: 0, connection: ConnectionId(0) };
 
-    /// Who a token speaks for, whatever it comes over.
+    /// The caller identified by a token's claims, with no connection.
     pub fn of(claims: &Claims) -> Caller {
         let Claims { user, role, session, sign_outs, .. } = *claims;
         Caller { user, role, session, sign_outs, ..Caller::NOBODY }
     }
 }
 
-/// Why a connection ends.
+/// How a connection ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
-    /// Tell the client why, let it read what is left, close.
+    /// Send the reason, let the client read the remaining output, then close.
     Tell(Fault),
-    /// There is nobody to tell.
+    /// Close without a message, because the client is not reading.
     Silent(&'static str),
 }
 
-/// The times a machine keeps to.
+/// A connection's timeouts.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
     handshake: Duration,
@@ -75,7 +77,7 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// As the table of limits says.
+    /// Reads the timeouts from the limits table.
     pub fn new(limits: &Limits) -> Timing {
         Timing {
             handshake: Duration::from_secs(limits.handshake_seconds),
@@ -84,7 +86,7 @@ impl Timing {
         }
     }
 
-    /// How often a client has to be heard: three may be lost before it is given up.
+    /// The interval at which a client must send something: a third of the idle timeout.
     pub fn heartbeat(&self) -> Duration {
         self.idle / 3
     }
@@ -97,16 +99,16 @@ pub struct Machine {
     phase: Phase,
     caller: Caller,
     opened: Instant,
-    /// The last whole frame. Bytes that never become a frame are silence.
+    /// When the last complete frame arrived. Bytes that never form a frame count as silence.
     heard: Option<Instant>,
-    /// Since when the client has taken nothing of what is queued for it.
+    /// Since when the client has read none of its queued output.
     stalled: Option<Instant>,
     closing: Option<Instant>,
     expires: Option<TimeMs>,
 }
 
 impl Machine {
-    /// A connection just opened.
+    /// Creates the state of a newly opened connection.
     pub fn new(timing: Timing, connection: ConnectionId, now: Instant) -> Machine {
         Machine {
             timing,
@@ -120,17 +122,17 @@ impl Machine {
         }
     }
 
-    /// Who speaks.
+    /// The connection's identity.
     pub fn caller(&self) -> Caller {
         self.caller
     }
 
-    /// A whole frame has come.
+    /// Notes that a complete frame has arrived.
     pub fn heard(&mut self, now: Instant) {
         self.heard = Some(now);
     }
 
-    /// Whether an operation may be asked for now.
+    /// Checks that an operation is allowed now.
     pub fn admit(&self, operation: Operation) -> Result<(), Fault> {
         use Operation::{Hello, Ping};
         let who = operation.about().who;
@@ -146,7 +148,7 @@ impl Machine {
         }
     }
 
-    /// `hello` was accepted. If the node began to stop meanwhile, that goes on.
+    /// Handles an accepted `hello`. If a drain began in the meantime, it continues.
     pub fn greet(&mut self, claims: &Claims) {
         if self.phase == Phase::New {
             self.phase = Phase::Ready;
@@ -155,14 +157,14 @@ impl Machine {
         self.expires = Some(claims.expires);
     }
 
-    /// The node is stopping: nothing new is begun.
+    /// Starts draining: the node is stopping, so no new requests start.
     pub fn drain(&mut self) {
         if self.phase != Phase::Closed {
             self.phase = Phase::Draining;
         }
     }
 
-    /// Whether an order to drain is news.
+    /// Whether a drain request would change the phase.
     pub fn begins_draining(&self) -> bool {
         matches!(self.phase, Phase::New | Phase::Ready)
     }
@@ -173,22 +175,22 @@ impl Machine {
         self.closing.get_or_insert(now);
     }
 
-    /// Whether frames are still taken.
+    /// Whether frames are still accepted.
     pub fn is_open(&self) -> bool {
         self.phase != Phase::Closed
     }
 
-    /// The client took some of what is queued for it; `left`: it has not taken all.
+    /// Notes that the client read some queued output. `left` means that some remains.
     pub fn progressed(&mut self, left: bool, now: Instant) {
         self.stalled = left.then_some(now);
     }
 
-    /// Whether something is queued that the client has not taken at once.
+    /// Whether there is queued output that the client did not read immediately.
     pub fn is_stalled(&self) -> bool {
         self.stalled.is_some()
     }
 
-    /// Something is queued that the client does not take.
+    /// Notes that the client is not reading its queued output.
     pub fn blocked(&mut self, now: Instant) {
         self.stalled.get_or_insert(now);
     }
@@ -204,7 +206,7 @@ impl Machine {
         soonest.map_or(latest, |at| at.clamp(now, latest))
     }
 
-    /// What time has done.
+    /// Checks the timeouts, and returns how the connection must end if one has expired.
     pub fn elapsed(&self, now: Instant, time: TimeMs) -> Option<End> {
         if let Some(since) = self.closing {
             return (now >= since + FAREWELL).then_some(End::Silent("it did not read its farewell"));

@@ -1,5 +1,7 @@
-//! One client connection: a machine that decides, a driver that reads and writes, and between them and everybody else
-//! the [`Connection`]: what may be queued for the client, by whom, and when the driver hears of it.
+//! One client connection. A state machine makes the decisions, and a driver task does the I/O.
+//!
+//! [`Connection`] is the handle they share with the rest of the gateway. It controls what may be queued for the client,
+//! and when the driver is woken.
 
 mod attention;
 pub mod catch_up;

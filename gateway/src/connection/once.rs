@@ -1,7 +1,10 @@
-//! A connection of one request, for those who have no socket to keep: HTTP.
+//! Single-request connections without a socket, used for the HTTP API.
 //!
-//! What always holds: the request goes the way of every other, through the same rules, limits and queues; nothing is pushed for it but
-//! its answer; when nobody waits for that any more, the connection is gone.
+//! Invariants:
+//!
+//! - The request takes the same path as any other, with the same rules, limits and queues.
+//! - The connection receives its response and no pushes.
+//! - The connection is removed as soon as nobody awaits the response.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -20,10 +23,10 @@ use crate::wire::frame::{self, FLAG_ERROR, FLAG_RESPONSE, Frame, Header, SERVER_
 use crate::wire::operation::{Operation, Who};
 use crate::wire::{convert, proto};
 
-/// When somebody who was turned away should come back.
+/// Retry delay for a request rejected at the connection limit.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
-/// Asks as whoever the token speaks for, and waits for the answer. What anybody may ask for needs none, and looks at none.
+/// Runs a request as the token's user and awaits the response. For operations open to anybody, the token is ignored.
 pub(crate) async fn ask_once(gateway: &Arc<Gateway>, token: &str, operation: Operation, body: Bytes) -> Answer {
     let full = || Fault::later(Code::Busy, "this node has as many connections as it may", RETRY_AFTER);
     let entered = gateway.enter().ok_or_else(full)?;
@@ -49,12 +52,12 @@ async fn begin(
 ) -> Result<(), Fault> {
     let mut machine = Machine::new(Timing::new(gateway.limits()), connection.id(), Instant::now());
     if let Some(claims) = claims {
-        // Not `Gateway::join`: a request is no device, and none of the user's connections gives way to it.
+        // Not `Gateway::join`: a request is not a device, and must not displace any of the user's connections.
         let Claims { user, session, sign_outs, .. } = *claims;
         connection.sign_in(SignedIn { user, session, sign_outs, attached: false, bodies: false });
         machine.greet(claims);
     }
-    // A drain waits for those that were there when it began.
+    // A drain waits only for connections that existed when it began.
     if gateway.is_stopping() {
         machine.drain();
     }
@@ -67,7 +70,7 @@ async fn begin(
     request::begin(gateway, connection, &sends, machine.caller(), operation, header, body)
 }
 
-/// The first response among what is queued.
+/// Polls for the first response in the queued output.
 fn poll_answer(connection: &Connection, cx: &mut Context<'_>) -> Poll<Answer> {
     connection.watch(cx.waker());
     let mut queued = BytesMut::new();

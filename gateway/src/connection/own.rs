@@ -1,36 +1,37 @@
-//! What a connection has sent and may not know the place of yet: its own messages are not pushed to it, the answer to the
-//! send tells where they are.
+//! Tracking of a connection's own records whose seq_ids it may not know yet. A connection's own messages are not pushed
+//! to it: it learns their seq_ids from the send's response.
 //!
-//! What always holds: as long as an own record was taken whose answer is not written, the cursor told stays below it. A
-//! record is not matched with its answer: it is known only that it belongs to a send that was unanswered when the record
-//! came. So it waits for all that were under way at that moment, and for none that began later.
+//! Invariant: the cursor sent to the device stays below any own record whose response has not been written.
+//!
+//! Records are not matched to responses. All that is known is that a record belongs to a send that was unanswered when
+//! the record arrived. So it waits for all sends in flight at that moment, and for no later one.
 
 use std::collections::VecDeque;
 
 use logstore::id::LogIndex;
 
-/// Names a send of one connection, in the order they came.
+/// Identifies a send on one connection, in arrival order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SendNumber(u64);
 
-/// The own records of a connection that it may not know of, shard by shard.
+/// A connection's own records that it may not know of yet, per shard.
 #[derive(Default)]
 pub(super) struct Own {
     begun: u64,
-    /// Ascending; at most as many as requests may be in flight.
+    /// In ascending order. Bounded by the limit on requests in flight.
     unanswered: VecDeque<SendNumber>,
-    /// At most one a shard.
+    /// At most one per shard.
     shards: Vec<OfShard>,
 }
 
-/// The own records of one shard that wait for answers.
+/// One shard's own records that are waiting for responses.
 struct OfShard {
     slot: usize,
-    /// The oldest, and the send whose answer is the last it waits for.
+    /// The oldest record, and the last send it waits for.
     first: Until,
-    /// The oldest of the others, and the last any of them waits for.
+    /// The oldest of the remaining records, and the last send that any of them waits for.
     rest: Option<Until>,
-    /// Something was written whose step had to stay below.
+    /// Whether something was written with its step held back.
     owes_step: bool,
 }
 
@@ -41,7 +42,7 @@ struct Until {
 }
 
 impl Own {
-    /// A send was taken.
+    /// Registers a new send.
     pub(super) fn begin(&mut self) -> SendNumber {
         self.begun += 1;
         let number = SendNumber(self.begun);
@@ -49,7 +50,7 @@ impl Own {
         number
     }
 
-    /// An own record came. If nothing is unanswered, its answer was faster.
+    /// Notes an own record. If no send is unanswered, the record's response has already been written.
     pub(super) fn note(&mut self, slot: usize, index: LogIndex) {
         let Some(&newest) = self.unanswered.back() else { return };
         let until = Until { index, newest };
@@ -60,13 +61,13 @@ impl Own {
         }
     }
 
-    /// How far the device may be told of a shard of which everything up to `taken` was taken.
+    /// The step that may be sent for a shard that has been processed up to `taken`.
     pub(super) fn told(&self, slot: usize, taken: LogIndex) -> LogIndex {
         let waits = self.shards.iter().find(|shard| shard.slot == slot);
         waits.map_or(taken, |shard| taken.min(shard.below()))
     }
 
-    /// The same, for something that is written now: once the cursor may pass it, the device is told.
+    /// Like `told`, for output being written now. Remembers to send a later step once the cursor can advance.
     pub(super) fn step(&mut self, slot: usize, taken: LogIndex) -> LogIndex {
         if let Some(shard) = self.shards.iter_mut().find(|shard| shard.slot == slot) {
             shard.owes_step = true;
@@ -74,8 +75,8 @@ impl Own {
         self.told(slot, taken)
     }
 
-    /// The answer to a send is written; gives each shard whose device is now to be told how far it is, and what is to be
-    /// waited for there still (`None`: nothing) to `owed`.
+    /// Handles a written send response. Calls `owed` for each shard that is now due a cursor step, with the index at
+    /// which the cursor is still held (`None` if it is not).
     pub(super) fn answered(&mut self, number: SendNumber, mut owed: impl FnMut(usize, Option<LogIndex>)) {
         self.forget(number);
         let oldest = self.unanswered.front().copied();
@@ -88,8 +89,8 @@ impl Own {
         });
     }
 
-    /// The answer to a send is written and leaves open what became of it; gives all shards where records waited, and how
-    /// far each was told, and waits for them no more.
+    /// Handles a written send response with an unknown outcome. Stops waiting on all shards, and returns each with the
+    /// index at which its cursor was held.
     pub(super) fn left_open(&mut self, number: SendNumber) -> Vec<(usize, LogIndex)> {
         self.forget(number);
         self.shards.drain(..).map(|shard| (shard.slot, shard.below())).collect()
@@ -103,13 +104,13 @@ impl Own {
 }
 
 impl OfShard {
-    /// The last entry before those that wait.
+    /// The last entry before the waiting records.
     fn below(&self) -> LogIndex {
         LogIndex(self.first.index.0.saturating_sub(1))
     }
 
-    /// Frees what waits only for sends before `oldest`, the first that is unanswered; whether anything was freed, and
-    /// whether anything still waits.
+    /// Releases records that wait only for sends before `oldest`, the first unanswered one. Returns whether any were
+    /// released, and whether any still wait.
     fn free(&mut self, oldest: Option<SendNumber>) -> (bool, bool) {
         let is_free = |until: &Until| oldest.is_none_or(|oldest| until.newest < oldest);
         if !is_free(&self.first) {

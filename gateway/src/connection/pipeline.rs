@@ -1,44 +1,49 @@
-//! Counts a connection's messages, so that a shard can tell whether it has got them all and in order.
+//! Numbers a connection's messages, so that a shard can detect missing or reordered ones.
 //!
-//! A client chooses epochs for all its conversations; shards are told others, which also begin anew for one conversation alone, when
-//! its messages are sent again from here ([`super::resend`]). What always holds: within one epoch that a shard is told the numbers
-//! given in a conversation are 1, 2, 3, ... in the order in which the client sent; of one conversation, epochs rise. A message that
-//! is refused before it is handed on takes no number.
+//! The client chooses one epoch for all its conversations. Shards see separate epochs, which also advance for a single
+//! conversation when the gateway resends its messages ([`super::resend`]).
+//!
+//! Invariants:
+//!
+//! - Within one shard-side epoch, a conversation's messages are numbered 1, 2, 3, ... in the order the client sent
+//!   them.
+//! - A conversation's epochs only increase.
+//! - A message that is refused before it is forwarded takes no number.
 
 use fanout::{Code, Fault};
 use hashbrown::HashMap;
 use logstore::id::ConversationId;
 
-/// Conversations one epoch may write to: more than a busy service account needs, and 2 MiB of memory.
+/// Maximum number of conversations that one epoch may write to. More than a busy service account needs; costs 2 MiB.
 pub(crate) const CONVERSATIONS_MAX: usize = 32_768;
 
-/// The epoch a connection is in, and how many messages each conversation has had in it.
+/// A connection's current epoch, and each conversation's message count in it.
 #[derive(Default)]
 pub(super) struct Pipeline {
-    /// What the client says.
+    /// The epoch chosen by the client.
     chosen: u32,
-    /// What shards are told: the newest, and that of conversations that have none of their own.
+    /// Shard-side epochs: the newest one, and the one shared by conversations that have none of their own.
     newest: u32,
     common: u32,
     places: HashMap<ConversationId, Place>,
 }
 
-/// Where a conversation's next message goes.
+/// A conversation's pipeline position.
 #[derive(Clone, Copy)]
 struct Place {
     epoch: u32,
     sent: u64,
-    /// A message was given back to the client: what follows it waits until he sends it again.
+    /// A message was refused back to the client. Later ones are refused until the client resends it.
     has_ended: bool,
 }
 
 impl Pipeline {
-    /// What the client is in.
+    /// The client's current epoch.
     pub(super) fn chosen(&self) -> u32 {
         self.chosen
     }
 
-    /// Begins `epoch` if it is new, and says whether it is; refuses one that is over.
+    /// Starts `epoch` if it is new, and returns whether it was. Refuses an older epoch.
     pub(super) fn enter(&mut self, epoch: u32) -> Result<bool, Fault> {
         if epoch < self.chosen {
             let what = format!("epoch {epoch} is over, this connection is in {}", self.chosen);
@@ -54,7 +59,7 @@ impl Pipeline {
         Ok(is_new)
     }
 
-    /// The next place in a conversation: an epoch, and the number in it.
+    /// Assigns a conversation's next position: an epoch and a number within it.
     pub(super) fn next(&mut self, conversation: ConversationId) -> Result<(u32, u64), Fault> {
         if let Some(place) = self.places.get_mut(&conversation) {
             if place.has_ended {
@@ -64,7 +69,7 @@ impl Pipeline {
             return Ok((place.epoch, place.sent));
         }
         if self.places.len() == CONVERSATIONS_MAX {
-            // Forgetting a count would look like a lost message; a new epoch forgets all of them at once.
+            // Evicting one count would look like a lost message. A new epoch resets all of them at once.
             let what = format!("this epoch has written to {CONVERSATIONS_MAX} conversations: go on in a higher one");
             return Err(Fault::new(Code::PredecessorFailed, what));
         }
@@ -72,7 +77,7 @@ impl Pipeline {
         Ok((self.common, 1))
     }
 
-    /// A conversation begins anew, by itself.
+    /// Starts a new shard-side epoch for one conversation.
     pub(super) fn begin_again(&mut self, conversation: ConversationId) {
         if let Some(place) = self.places.get_mut(&conversation).filter(|place| !place.has_ended) {
             self.newest += 1;
@@ -80,20 +85,20 @@ impl Pipeline {
         }
     }
 
-    /// Nothing more is taken for a conversation before the client begins anew.
+    /// Refuses a conversation's further messages until the client starts a new epoch.
     pub(super) fn end(&mut self, conversation: ConversationId) {
         if let Some(place) = self.places.get_mut(&conversation) {
             place.has_ended = true;
         }
     }
 
-    /// Whether it was ended.
+    /// Whether the conversation was ended in this epoch.
     pub(super) fn has_ended(&self, conversation: ConversationId) -> bool {
         self.places.get(&conversation).is_some_and(|place| place.has_ended)
     }
 }
 
-/// What is said of a message behind one that was not taken.
+/// The error for a message that follows one that was not accepted.
 pub(super) fn predecessor_failed() -> Fault {
     Fault::new(Code::PredecessorFailed, "an earlier message was not taken")
 }

@@ -1,10 +1,12 @@
-//! Which connections of a gateway lag, and will read from the log what they miss: a bit for each, by its place.
+//! A bitmap of a gateway's lagging connections ("pullers"), indexed by their position in the registry. They will read
+//! what they miss from the log.
 //!
-//! To find that out from the connection takes three waits for memory. Ten thousand members who read nothing would hold up those who do by
-//! some milliseconds a message.
+//! Asking the connection itself costs three cache misses. Ten thousand members who are not reading would delay those
+//! who are by several milliseconds per message.
 //!
-//! What always holds: a bit changes under its connection's lock, and is cleared before the connection announces itself again or gives its
-//! place up. So an entry that finds it set was applied before that announcement, whose answer has it.
+//! Invariant: a bit changes only under its connection's lock, and is cleared before the connection resubscribes or
+//! releases its position. So an entry that finds the bit set was applied before that subscription, whose response
+//! includes it.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -14,38 +16,38 @@ use crate::session::{PLACES_MAX, place_of};
 
 const WORD_BITS: usize = u64::BITS as usize;
 
-/// Of all connections of a gateway.
+/// The bitmap, covering all of a gateway's connections.
 pub struct Pullers {
     words: Box<[AtomicU64]>,
     count: AtomicUsize,
 }
 
 impl Pullers {
-    /// Nobody lags.
+    /// Creates an empty set.
     pub(super) fn new() -> Pullers {
         let words = std::iter::repeat_with(AtomicU64::default).take(PLACES_MAX / WORD_BITS).collect();
         Pullers { words, count: AtomicUsize::new(0) }
     }
 
-    /// Whether nobody lags.
+    /// Whether no connection is lagging.
     pub fn is_empty(&self) -> bool {
         self.count.load(Ordering::Relaxed) == 0
     }
 
-    /// Whether a live entry would be dropped by whoever has the place of this connection.
+    /// Whether the connection now at this connection's position would drop a live entry.
     pub fn has(&self, connection: ConnectionId) -> bool {
         let (word, bit) = self.bit_of(connection);
         word.load(Ordering::Relaxed) & bit != 0
     }
 
-    /// One that did not lag does now.
+    /// Marks a connection as lagging. It must not be marked already.
     pub(super) fn add(&self, connection: ConnectionId) {
         let (word, bit) = self.bit_of(connection);
         word.fetch_or(bit, Ordering::Relaxed);
         self.count.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// One that did does no more.
+    /// Unmarks a connection. It must be marked.
     pub(super) fn remove(&self, connection: ConnectionId) {
         let (word, bit) = self.bit_of(connection);
         word.fetch_and(!bit, Ordering::Relaxed);

@@ -1,7 +1,7 @@
-//! What is queued for all connections of a gateway together, and how much that leaves to each.
+//! Accounting of the output queued for all of a gateway's connections, and the resulting allowance for each.
 //!
-//! What always holds: a connection counts here in whole steps and under its own lock, so whoever reads what is sent to him changes nothing
-//! that others look at; what a connection has counted goes with it.
+//! Invariants: a connection is counted in whole steps and under its own lock, so a client that keeps up never writes to
+//! the shared counter. A connection's share is released when it is dropped.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -9,9 +9,10 @@ use fanout::Limits;
 
 use super::Pullers;
 
-/// Less than this of a connection is not counted.
+/// Accounting granularity. A connection's queue is rounded down to a multiple of this.
 const STEP_BYTES: usize = 4 << 10;
-/// What each may have while all together have too much. Whoever reads has less waiting, also in the busiest group.
+/// Each connection's allowance while the total is over its limit. A client that keeps reading has less than this
+/// queued, even in the busiest group.
 const SHORT_BYTES: usize = 16 << 10;
 
 /// Shared by the connections of a gateway.
@@ -19,7 +20,7 @@ pub struct Queues {
     bytes: AtomicUsize,
     bytes_max: usize,
     each_max: usize,
-    /// Those for whom nothing more is queued.
+    /// Lagging connections, for which nothing more is queued.
     pub pullers: Pullers,
 }
 
@@ -36,11 +37,11 @@ impl Queues {
         if too_much { self.each_max.min(SHORT_BYTES) } else { self.each_max }
     }
 
-    /// So much is queued for a connection now; `counted` is what it has counted here.
+    /// Updates the total for a connection that now has `queued` bytes. `counted` is its current share of the total.
     pub(super) fn count(&self, counted: &mut usize, queued: usize) {
         let whole = queued - queued % STEP_BYTES;
         if whole != *counted {
-            // Wraps around where it is less.
+            // Wrapping arithmetic handles a decrease.
             self.bytes.fetch_add(whole.wrapping_sub(*counted), Ordering::Relaxed);
             *counted = whole;
         }

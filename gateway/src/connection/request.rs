@@ -1,5 +1,5 @@
-//! Requests that a connection passes on: what is quick is answered on its own task, in its order; what waits gets a task of
-//! its own, so that one slow answer holds up no other.
+//! Request dispatch. Quick requests are answered in order on the connection's task. A request that must wait gets its
+//! own task, so that one slow response delays no other.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use crate::session::Gateway;
 use crate::wire::frame::Header;
 use crate::wire::operation::Operation;
 
-/// Nothing is waited for longer: the outcome is then unknown, and a retry under the same id finds it out.
+/// Request timeout. After it the outcome is unknown, and a retry with the same id reveals it.
 pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 
-/// Begins a request that may be asked for, whatever it is but `hello`; its answer is queued.
+/// Starts any admitted request other than `hello`. Its response is queued on the connection.
 pub(super) fn begin(
     gateway: &Arc<Gateway>,
     connection: &Arc<Connection>,
@@ -41,7 +41,7 @@ pub(super) fn begin(
     }
 }
 
-/// Answers a request, now or later.
+/// Forwards a request to the core, which answers immediately or later.
 fn pass_on(
     gateway: &Arc<Gateway>,
     connection: &Arc<Connection>,
@@ -59,7 +59,7 @@ fn pass_on(
     Ok(())
 }
 
-/// Answers on a task of its own, with the request in flight until then.
+/// Answers on a separate task. The request counts as in flight until then.
 fn spawn(
     gateway: &Arc<Gateway>,
     connection: &Arc<Connection>,
@@ -68,9 +68,10 @@ fn spawn(
     header: Header,
     body: Bytes,
 ) {
-    // Such answers may be as large as a frame: a few of them fill what a connection may have in flight.
+    // These responses can be as large as a frame, so a few of them use up the connection's in-flight budget.
     let in_flight = connection.begin(body.len() + ANSWER_BYTES_MAX / 8);
-    // Asked while the connection stands: whoever says something and goes has said it.
+    // Started while the connection is still open, so a request is executed even if the client disconnects right after
+    // it.
     let (gateway, answering) = (Arc::clone(gateway), Arc::clone(gateway.core()).answer(caller, operation, body));
     tokio::spawn(async move {
         let answered = tokio::time::timeout(ANSWER_WITHIN, answering).await;
@@ -90,7 +91,7 @@ fn finish(gateway: &Gateway, in_flight: InFlight, header: Header, result: Answer
     }
 }
 
-/// A refusal is the client's affair, except when it was we who failed.
+/// Logs only internal errors. Other refusals concern only the client.
 fn log_ours(connection: ConnectionId, operation: u16, fault: &Fault) {
     if fault.code == Code::Internal {
         tracing::error!(%connection, operation, %fault, "request failed");

@@ -1,19 +1,22 @@
-//! Sends again what a shard or a core that failed has left open, so that its client is answered once and hears nothing of it.
+//! Resends messages whose outcome is unknown ("left open") after a shard or core failure. The client gets one response
+//! and does not notice the failure.
 //!
 //! ```text
-//!   sent ──▶ under way ──▶ settled                    durable, or refused for good
+//!   sent ──▶ in flight ──▶ settled                    durable, or permanently refused
 //!                │
-//!                └──▶ left open ──▶ all that is under way in that conversation is answered ──▶ sent again, in a new epoch
+//!                └──▶ left open ──▶ all in flight in that conversation is answered ──▶ resent in a new epoch
 //! ```
 //!
-//! What always holds, conversation by conversation, within an epoch that the client chose:
-//! - Messages are handed on in the order in which they came. While some are left open, later ones wait behind them.
-//! - A message is settled once: with its place, with a refusal for good, or with what the client can do about it (the queue is full;
-//!   it has failed for [`PATIENCE`]). Behind one of the last kind nothing is taken before the client begins anew.
-//! - What is sent again has its client's id: whatever became of it before, it is stored once.
+//! Invariants, per conversation and within one client epoch:
 //!
-//! Pure: outcomes and time come in, what to do comes out. As long as nothing fails a request costs an entry in a table, and nothing for
-//! each of its messages.
+//! - Messages are forwarded in arrival order. While any are left open, later ones wait behind them.
+//! - A message is settled exactly once: with its seq_id, with a permanent refusal, or with an error that the client
+//!   must handle (a full queue, or failures for [`PATIENCE`]). After such an error, nothing is accepted until the
+//!   client starts a new epoch.
+//! - A resent message keeps its client's id, so it is stored once whatever happened to earlier attempts.
+//!
+//! The logic is pure: outcomes and time go in, and actions come out. While nothing fails, a request costs one table
+//! entry and nothing per message.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -25,52 +28,53 @@ use logstore::id::ConversationId;
 
 use super::pipeline::{Pipeline, predecessor_failed};
 
-/// How long a conversation's messages are sent again before their client is told: longer than a shard is without a leader.
+/// How long a conversation's messages are resent before the client gets the error. Longer than a shard is without a
+/// leader.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Between two attempts, whatever the one that failed proposes. Within these it is no longer than they have been failing, so it doubles: a lead
-/// that is handed over is back in milliseconds, one that was lost in a second.
+/// Bounds on the retry delay, whatever the error suggests. Between them, the delay is at most the time spent failing so
+/// far, so it doubles. A leadership transfer takes milliseconds, and replacing a lost leader about a second.
 const AGAIN_AFTER_MIN: Duration = Duration::from_millis(20);
 const AGAIN_AFTER_MAX: Duration = Duration::from_millis(200);
-/// Messages and bytes of one attempt: as of a client's frame.
+/// Message and byte limits of one resent batch. The same as for a client's frame.
 const BATCH_MESSAGES_MAX: usize = 256;
 const BATCH_BYTES_MAX: usize = 64 << 10;
 
-/// A client's request, as whoever keeps it can say again.
+/// A client request that can reproduce its messages.
 pub(super) trait Request {
-    /// What of it was to be handed on, in order.
+    /// The messages that were to be forwarded, in order.
     fn messages(&self) -> Vec<Outgoing>;
 }
 
-/// What a connection has sent that is not settled.
+/// A connection's unsettled sends.
 pub(super) struct Resends<T> {
     pipeline: Pipeline,
     numbers: u64,
     requests: HashMap<u64, Open<T>>,
-    /// There while something is left open.
+    /// Present while any message is left open.
     recovery: Option<Box<Recovery>>,
 }
 
-/// A request that is not answered.
+/// An unanswered request.
 struct Open<T> {
     request: T,
     /// Chosen by the client.
     epoch: u32,
     count: usize,
-    /// The rest is only known in a recovery.
+    /// This field and the following ones are used only during recovery.
     messages: Vec<Outgoing>,
     outcomes: Vec<Option<SendOutcome>>,
     missing: usize,
 }
 
-/// A message: its request, and its place there. Their order is that of sending.
+/// Identifies a message by its request and its position in it. Sorts in send order.
 type At = (u64, usize);
 
 #[derive(Default)]
 struct Recovery {
     lanes: HashMap<ConversationId, Lane>,
-    /// Messages that are with their shards, by conversation.
+    /// Number of messages in flight to shards, per conversation.
     under_way: HashMap<ConversationId, usize>,
-    /// Those of batches that are not one whole request.
+    /// The messages of each batch that is not one whole request.
     parts: HashMap<u64, Vec<At>>,
 }
 
@@ -78,33 +82,33 @@ struct Recovery {
 struct Lane {
     number: u64,
     since: Instant,
-    /// Each with what became of it last; none: it has waited behind the others.
+    /// Each waiting message with its last error, or `None` if it has only waited behind the others.
     waiting: BTreeMap<At, Option<Fault>>,
-    /// They are under way again, and later ones may follow.
+    /// Whether they have been resent, so that later messages may follow.
     is_sent: bool,
 }
 
-/// Messages to hand on together, after those handed on before.
+/// Messages to forward together, after all earlier batches.
 #[derive(Clone, Debug)]
 pub(super) struct Batch {
-    /// Names it in [`Resends::answered`].
+    /// Identifies the batch in [`Resends::answered`].
     pub(super) number: u64,
     /// In order.
     pub(super) messages: Vec<Outgoing>,
 }
 
-/// A conversation whose time comes.
+/// A scheduled resend for one conversation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Due {
     conversation: ConversationId,
     lane: u64,
 }
 
-/// What an event asks for.
+/// The actions that the caller must take after an event.
 pub(super) struct Todo<T> {
     /// Requests to answer.
     pub(super) settled: Vec<(T, Vec<SendOutcome>)>,
-    /// To be given to [`Resends::again`] after so long.
+    /// Resends to pass to [`Resends::again`], each after its delay.
     pub(super) due: Vec<(Due, Duration)>,
 }
 
@@ -121,7 +125,8 @@ impl<T> Default for Todo<T> {
 }
 
 impl<T: Request> Resends<T> {
-    /// The client sends in this epoch. If it is new, what was left open in the one before is his to send again.
+    /// Handles a send in `epoch`. If the epoch is new, messages left open in the previous one are returned to the
+    /// client to resend.
     pub(super) fn enter(&mut self, epoch: u32) -> Result<Todo<T>, Fault> {
         let mut todo = Todo::default();
         if self.pipeline.enter(epoch)? && self.recovery.is_some() {
@@ -133,7 +138,7 @@ impl<T: Request> Resends<T> {
         Ok(todo)
     }
 
-    /// Gives a message its place in the pipeline; one that has to wait gets none.
+    /// Assigns a message its pipeline position. A message that must wait gets none.
     pub(super) fn place(&mut self, message: &mut Outgoing) -> Result<(), Fault> {
         let lanes = self.recovery.as_ref().map(|recovery| &recovery.lanes);
         if lanes.and_then(|lanes| lanes.get(&message.conversation)).is_some_and(|lane| !lane.is_sent) {
@@ -143,8 +148,8 @@ impl<T: Request> Resends<T> {
         Ok(())
     }
 
-    /// Takes a request with its messages, all placed; those that have to wait are taken out. Returns the number of what is left to
-    /// be handed on.
+    /// Registers a request whose messages have all been through `place`, and removes those that must wait. Returns the
+    /// batch number under which to forward the rest.
     pub(super) fn begin(&mut self, request: T, messages: &mut Vec<Outgoing>) -> u64 {
         let number = self.number();
         let (epoch, count) = (self.pipeline.chosen(), messages.len());
@@ -157,7 +162,7 @@ impl<T: Request> Resends<T> {
         number
     }
 
-    /// What became of a batch, one outcome a message.
+    /// Handles a batch's outcomes, one per message.
     pub(super) fn answered(&mut self, batch: u64, outcomes: Vec<SendOutcome>, now: Instant) -> Todo<T> {
         let mut todo = Todo::default();
         if self.recovery.is_none() {
@@ -174,7 +179,7 @@ impl<T: Request> Resends<T> {
         todo
     }
 
-    /// The time of a conversation has come: what is left open in it is to be handed on now.
+    /// Runs a scheduled resend. Returns the conversation's open messages as batches to forward now.
     pub(super) fn again(&mut self, due: Due) -> Vec<Batch> {
         let Some(recovery) = &mut self.recovery else { return Vec::new() };
         let lane = recovery.lanes.get_mut(&due.conversation).filter(|lane| lane.number == due.lane && !lane.is_sent);
@@ -218,7 +223,7 @@ impl<T: Request> Resends<T> {
         self.numbers
     }
 
-    /// From now on every message is known by itself.
+    /// Starts tracking each message individually.
     fn begin_recovery(&mut self) {
         let mut recovery = Box::<Recovery>::default();
         for open in self.requests.values_mut() {
@@ -230,7 +235,7 @@ impl<T: Request> Resends<T> {
         self.recovery = Some(recovery);
     }
 
-    /// Until nothing is left open and nothing under way that was.
+    /// Ends recovery once no message is left open and no resend is in flight.
     fn end_recovery(&mut self) {
         if self.recovery.as_ref().is_some_and(|recovery| recovery.lanes.is_empty() && recovery.parts.is_empty()) {
             self.recovery = None;
@@ -238,7 +243,7 @@ impl<T: Request> Resends<T> {
         }
     }
 
-    /// Settles what is settled; returns the conversations of which nothing is under way any more.
+    /// Records outcomes and settles the final ones. Returns the conversations that have nothing in flight any more.
     fn note(
         &mut self,
         batch: u64,
@@ -271,7 +276,8 @@ impl<T: Request> Resends<T> {
         idle
     }
 
-    /// Everything of a conversation that was under way is answered: what is left open goes again, or back to the client.
+    /// Called when all of a conversation's messages in flight are answered. Schedules those left open for a resend, or
+    /// returns them to the client.
     fn decide(&mut self, conversation: ConversationId, now: Instant, todo: &mut Todo<T>) {
         let Some(recovery) = &mut self.recovery else { return };
         let Some(lane) = recovery.lanes.get_mut(&conversation) else { return };
@@ -296,7 +302,7 @@ impl<T: Request> Resends<T> {
         }
     }
 
-    /// The client hears what became of his messages, and begins anew.
+    /// Returns the waiting messages' errors to the client, which must start a new epoch.
     fn give_up(&mut self, conversation: ConversationId, todo: &mut Todo<T>) {
         self.pipeline.end(conversation);
         let lane = self.recovery.as_mut().and_then(|recovery| recovery.lanes.remove(&conversation));
@@ -327,7 +333,7 @@ impl Lane {
 }
 
 impl Recovery {
-    /// Notes where a request's messages are; those without a place wait in their lanes.
+    /// Starts tracking a request's messages. Those without a pipeline position wait in their conversation's lane.
     fn begin(&mut self, request: u64, messages: &mut Vec<Outgoing>) {
         let mut handed_on = Vec::with_capacity(messages.len());
         let mut at = 0;
@@ -351,7 +357,7 @@ impl Recovery {
         }
     }
 
-    /// One message less is under way; whether it was the last of its conversation.
+    /// Counts one message as answered. Returns whether it was its conversation's last one in flight.
     fn has_answered(&mut self, conversation: ConversationId) -> bool {
         let Some(left) = self.under_way.get_mut(&conversation) else { return false };
         *left -= 1;
@@ -379,15 +385,15 @@ fn is_of_the_moment(outcome: &SendOutcome) -> bool {
     outcome.as_ref().is_err_and(is_of_the_moment_fault)
 }
 
-/// Whether a message may be taken later, so that nothing may follow it now.
+/// Whether the message may be accepted later, so that no other may follow it now.
 fn is_of_the_moment_fault(fault: &Fault) -> bool {
     is_left_open(fault)
         || fault.is_of_the_moment()
         || matches!(fault.code, Code::Busy | Code::NoSpace | Code::RateLimited | Code::ReadOnly | Code::ClockSkew)
 }
 
-/// Whether sending again is ours: nobody knows what became of it, or of the one before it. Where there is no room it is the client's,
-/// who can wait for longer and send less.
+/// Whether the gateway resends the message: its outcome or its predecessor's is unknown. Backpressure errors are left
+/// to the client, which can wait longer and send less.
 fn is_left_open(fault: &Fault) -> bool {
     matches!(fault.code, Code::Draining | Code::Unavailable | Code::Timeout | Code::PredecessorFailed)
 }

@@ -1,7 +1,7 @@
-//! The way of a connection's messages: read, counted, handed to the core; answered when each is durable or refused. What is left open
-//! in between is sent again from here ([`super::resend`]).
+//! A connection's send path. Messages are decoded, numbered and forwarded to the core, and the request is answered once
+//! each is durable or refused. Messages with an unknown outcome are resent from here ([`super::resend`]).
 //!
-//! What always holds: messages are counted and handed on under one lock, so that shards get them in the order of their numbers.
+//! Invariant: messages are numbered and forwarded under one lock, so shards receive them in the order of their numbers.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -20,24 +20,24 @@ use crate::wire::frame::{self, FLAG_RESPONSE, Header};
 use crate::wire::operation::Operation;
 use crate::wire::send;
 
-/// What one connection sends.
+/// The send state of one connection.
 pub(super) struct Sends {
     gateway: Arc<Gateway>,
     connection: Arc<Connection>,
-    /// Taken first, and held while messages are handed on.
+    /// Locked first, and held while messages are forwarded.
     order: Mutex<()>,
-    /// Never held while messages are handed on: they may be answered at once.
+    /// Never held while messages are forwarded, because they may be answered synchronously.
     resends: Mutex<Resends<Sending>>,
 }
 
-/// A request that is not answered.
+/// An unanswered send request.
 struct Sending {
     header: Header,
-    /// It says again what was sent.
+    /// The request's body, from which its messages can be decoded again.
     body: Bytes,
-    /// What was refused before it was counted, by its place in the request.
+    /// Messages refused before they were numbered, by position in the request.
     refused: Vec<(usize, Fault)>,
-    /// Of an attached connection.
+    /// Set if the connection is attached.
     number: Option<SendNumber>,
     in_flight: InFlight,
 }
@@ -47,7 +47,8 @@ impl Sends {
         Arc::new(Sends { gateway, connection, order: Mutex::default(), resends: Mutex::default() })
     }
 
-    /// Hands messages on; the answer is queued when each is durable or refused. Nothing waits and no task is made.
+    /// Forwards a request's messages. The response is queued once each is durable or refused. Neither waits nor spawns
+    /// a task.
     pub(super) fn send(self: &Arc<Self>, caller: Caller, header: Header, body: Bytes) -> Result<(), Fault> {
         let limits = self.gateway.limits();
         let mut request = read(&body, limits.batch_messages as usize)?;
@@ -80,7 +81,7 @@ impl Sends {
         Ok(())
     }
 
-    /// A request is taken; says so if that is asked for.
+    /// Registers a send, and pushes `accepted` if the client asked for it.
     fn begun(&self, header: Header, accepted: Option<usize>) -> Option<SendNumber> {
         let begun = self.connection.update(|shared| {
             if let Some(messages) = accepted {
@@ -116,7 +117,7 @@ impl Sends {
         }
     }
 
-    /// Nobody waits for what a closed connection has sent: its client sends it again on another.
+    /// Resends, unless the connection has closed. In that case the client resends on another connection.
     fn again(self: &Arc<Self>, due: Due) {
         let Some(who) = self.connection.who().filter(|_| self.connection.update(|_| ()).is_some()) else { return };
         let _in_order = self.order.lock();
@@ -157,13 +158,13 @@ fn read(body: &Bytes, messages_max: usize) -> Result<send::SendBody, Fault> {
     Ok(request)
 }
 
-/// The bug that is planted: the first two messages change places.
+/// Injected bug: swaps the first two messages.
 #[cfg(feature = "plants")]
 fn reorders(messages: usize) -> bool {
     logstore::plants::is_planted(logstore::plants::Plant::ReorderPipeline) && messages > 1
 }
 
-/// Outcomes where their messages were.
+/// Swaps the outcomes back to their messages' original positions.
 #[cfg(feature = "plants")]
 fn reordered(mut outcomes: Vec<SendOutcome>) -> Vec<SendOutcome> {
     if reorders(outcomes.len()) {
@@ -172,7 +173,7 @@ fn reordered(mut outcomes: Vec<SendOutcome>) -> Vec<SendOutcome> {
     outcomes
 }
 
-/// Refusals as they are told; see [`Operation::told`].
+/// Converts refusals to the form sent to the client. See [`Operation::told`].
 fn told(outcomes: Vec<SendOutcome>) -> Vec<SendOutcome> {
     if !cfg!(debug_assertions) {
         return outcomes;
@@ -180,7 +181,7 @@ fn told(outcomes: Vec<SendOutcome>) -> Vec<SendOutcome> {
     outcomes.into_iter().map(|outcome| outcome.map_err(|fault| Operation::Send.told(fault))).collect()
 }
 
-/// Queues the answer, and lets the cursor pass the messages it tells of.
+/// Queues the response, and lets the cursor pass the messages it covers.
 fn answer(shared: &mut Shared, header: Header, outcomes: &[SendOutcome], number: Option<SendNumber>) {
     let reply = |out: &mut BytesMut| send::encode_reply(out, outcomes);
     frame::encode_with(&mut shared.out, FLAG_RESPONSE, header.operation, header.request_id, reply);
@@ -192,13 +193,13 @@ fn answer(shared: &mut Shared, header: Header, outcomes: &[SendOutcome], number:
     }
 }
 
-/// Whether a message may be in the log though its answer does not say so.
+/// Whether a message may be in the log even though its outcome is an error.
 fn leaves_open(outcome: &SendOutcome) -> bool {
     let codes = [Code::Draining, Code::Unavailable, Code::Timeout, Code::Internal];
     outcome.as_ref().is_err_and(|fault| codes.contains(&fault.code))
 }
 
-/// Puts refusals back where their messages were.
+/// Merges refusals into the outcomes at their messages' original positions.
 pub(crate) fn put_back(outcomes: Vec<SendOutcome>, refused: Vec<(usize, Fault)>) -> Vec<SendOutcome> {
     let mut merged = Vec::with_capacity(outcomes.len() + refused.len());
     let mut outcomes = outcomes.into_iter();

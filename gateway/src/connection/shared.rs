@@ -1,7 +1,10 @@
-//! The side of a connection that others hold: replies, pushes and orders are left here for its driver.
+//! The shared handle of a connection. Other tasks leave responses, pushes and instructions here for its driver.
 //!
-//! What always holds: whatever is queued while the queue is empty wakes the driver, at once or in a moment, so nothing waits unseen; once the
-//! connection is closing nothing more is queued; nobody ever waits while holding the lock.
+//! Invariants:
+//!
+//! - Adding to an empty queue wakes the driver, immediately or shortly afterwards, so no output goes unnoticed.
+//! - Nothing more is queued once the connection is closing.
+//! - The lock is never held while waiting.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -21,10 +24,10 @@ use crate::wire::convert;
 use crate::wire::frame::{self, FLAG_ERROR, FLAG_PUSH, FLAG_RESPONSE};
 use crate::wire::operation::Operation;
 
-/// An empty buffer larger than this is given back when its connection is quiet.
+/// An empty buffer larger than this is freed when its connection is idle.
 pub(super) const QUIET_BUFFER_BYTES: usize = 256;
 
-/// A connection as everybody but its driver sees it.
+/// The handle through which other tasks reach a connection.
 pub struct Connection {
     id: ConnectionId,
     queues: Arc<Queues>,
@@ -35,74 +38,74 @@ pub struct Connection {
     request_bytes: AtomicUsize,
     paused: AtomicBool,
     who: OnceLock<SignedIn>,
-    /// Shown to a core in another process.
+    /// The token or pass presented to a remote core.
     proof: Mutex<Bytes>,
     device: OnceLock<Arc<Device>>,
     rounds: tokio::sync::Mutex<()>,
 }
 
-/// Who a connection acts for since its `hello`.
+/// A connection's identity and options, set by `hello`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SignedIn {
     /// The account.
     pub user: UserId,
-    /// The session it was opened with; 0: none.
+    /// The session it was opened with, or 0 if there is none.
     pub session: u64,
-    /// Without a session: how often everybody had been signed out of the account when the token was made.
+    /// For a token without a session: how many times the account had been signed out everywhere when it was issued.
     pub sign_outs: u64,
-    /// Whether it follows the tails.
+    /// Whether it receives live deliveries.
     pub attached: bool,
-    /// Whether missed records are wanted too, or only rows.
+    /// Whether catch-up includes missed records, or only conversation rows.
     pub bodies: bool,
 }
 
-/// What is behind the lock.
+/// The connection state protected by the lock.
 #[derive(Default)]
 pub struct Shared {
     /// Frames that the driver has not taken yet.
     pub out: BytesMut,
     /// Present once attached.
     pub feed: Option<Box<Feed>>,
-    /// Present once it has said something of presence to a core in another process.
+    /// Present once the client has sent a presence request to a remote core.
     pub attention: Option<Box<Attention>>,
-    /// The client does not want to hear of receipts.
+    /// The client has opted out of receipts.
     pub without_receipts: bool,
-    /// It is told in a moment how far conversations are of which it wants no bodies.
+    /// Whether a write of its pending conversation heads is scheduled.
     pub tells_heads: bool,
     /// Bytes that the driver has taken and not written yet.
     writing: usize,
-    /// What of both is counted among all queues.
+    /// The share of `out` and `writing` that is counted in the gateway's total.
     counted: usize,
-    /// It is known among all as one that lags.
+    /// Whether it is marked in the gateway's bitmap of lagging connections.
     is_puller: bool,
-    /// When the driver comes for what is queued.
+    /// When the driver will be woken for the queued output.
     due: Due,
     closing: bool,
     draining: bool,
 }
 
-/// When a connection's driver is to be woken for what was queued; the more urgent, the greater.
+/// When to wake a connection's driver for queued output. Greater values are more urgent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Due {
-    /// Not for this: nothing was queued, or it goes out with what waits already.
+    /// No wakeup is needed: nothing was queued, or it goes out with output that is already waiting.
     #[default]
     Never,
-    /// In a moment: so far nobody is in a hurry for anything that is queued.
+    /// After a short delay, because nothing queued so far is urgent.
     Later,
-    /// When it is its turn among the many that an entry has given something.
+    /// In turn, among the many recipients of one entry.
     InTurn,
     /// Now.
     Now,
 }
 
-/// What a driver finds when it looks.
+/// Pending instructions for the driver.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Orders {
     /// Close once everything is written.
     pub(super) close: bool,
-    /// Begin nothing new.
+    /// Start no new requests.
     pub(super) drain: bool,
-    /// A reader that lagged has drained.
+    /// A lagging client has read enough of its queue to catch up.
     pub(super) catch_up: bool,
 }
 
@@ -130,48 +133,49 @@ impl Connection {
         self.id
     }
 
-    /// Says once who speaks here.
+    /// Sets the connection's identity. Only the first call has an effect.
     pub fn sign_in(&self, who: SignedIn) {
         let _ = self.who.set(who);
     }
 
-    /// Who speaks here, after `hello`.
+    /// The connection's identity, after `hello`.
     pub fn who(&self) -> Option<SignedIn> {
         self.who.get().copied()
     }
 
-    /// Keeps what proves who speaks here: his token, and then the pass for it.
+    /// Stores the connection's credential: first the token, and later its pass.
     pub fn prove(&self, proof: &[u8]) {
-        // A copy: what it is a part of may be large.
+        // Copied, because the slice may belong to a large buffer.
         *self.proof.lock() = Bytes::copy_from_slice(proof);
     }
 
-    /// What proves who speaks here; nothing before anybody has shown a token.
+    /// The connection's credential. Empty until a token has been presented.
     pub fn proof(&self) -> Bytes {
         self.proof.lock().clone()
     }
 
-    /// Whether that is a pass.
+    /// Whether the credential is a pass.
     pub fn has_pass(&self) -> bool {
         self.proof.lock().len() == PASS_BYTES
     }
 
-    /// Says once what is connected here.
+    /// Sets the connected device. Only the first call has an effect.
     pub fn set_device(&self, device: Arc<Device>) {
         let _ = self.device.set(device);
     }
 
-    /// What is connected here, once it is attached.
+    /// The connected device, once attached.
     pub fn device(&self) -> Option<&Device> {
         self.device.get().map(|device| &**device)
     }
 
-    /// Held while announcements are made: one run of rounds at a time.
+    /// The lock that allows only one catch-up task at a time.
     pub async fn rounds(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.rounds.lock().await
     }
 
-    /// Changes what is shared; `None` if the connection is closing. Keep it short: deliveries wait meanwhile.
+    /// Modifies the shared state. Returns `None` if the connection is closing. Keep `act` short, because deliveries
+    /// wait for it.
     pub fn update<R>(&self, act: impl FnOnce(&mut Shared) -> R) -> Option<R> {
         let (result, due) = self.queue(Due::Now, act)?;
         if due == Due::Now {
@@ -180,7 +184,8 @@ impl Connection {
         Some(result)
     }
 
-    /// The same without waking the driver; says when somebody has to. `due`: when what is queued by this would be, were it alone.
+    /// Like `update`, but does not wake the driver, and returns when the caller must. `due` is the urgency of this
+    /// call's output on its own.
     pub fn queue<R>(&self, due: Due, act: impl FnOnce(&mut Shared) -> R) -> Option<(R, Due)> {
         let mut shared = self.shared.lock();
         if shared.closing {
@@ -210,7 +215,7 @@ impl Connection {
         }
     }
 
-    /// Has the driver look at what is queued.
+    /// Wakes the driver.
     pub fn wake(&self) {
         self.driver.wake();
     }
@@ -227,12 +232,12 @@ impl Connection {
         self.update(|shared| frame::encode(&mut shared.out, flags, operation, request_id, &error));
     }
 
-    /// Says something unasked.
+    /// Queues a push.
     pub fn push(&self, operation: Operation, body: &impl prost::Message) {
         self.update(|shared| frame::encode(&mut shared.out, FLAG_PUSH, operation.number(), 0, body));
     }
 
-    /// Ends the connection once what is queued is read; the last of it says why.
+    /// Closes the connection once the queued output is read. The last frame gives the reason.
     pub fn close(&self, why: Option<&Fault>) {
         if let Some(fault) = why {
             self.push(Operation::Closing, &convert::error(fault));
@@ -245,19 +250,19 @@ impl Connection {
         self.driver.wake();
     }
 
-    /// Tells the client to go elsewhere; from now on nothing new is begun.
+    /// Tells the client to reconnect elsewhere, and stops starting new requests.
     pub fn drain(&self, farewell: &crate::wire::proto::Drain) {
         self.push(Operation::Drain, farewell);
         self.begin_nothing();
     }
 
-    /// From now on nothing new is begun; what is under way is answered.
+    /// Stops starting new requests. Those in flight are still answered.
     pub fn begin_nothing(&self) {
         self.update(|shared| shared.draining = true);
         self.driver.wake();
     }
 
-    /// A request is begun; it is in flight until the guard is dropped.
+    /// Counts a request as in flight until the guard is dropped.
     pub fn begin(self: &Arc<Self>, bytes: usize) -> InFlight {
         self.requests.fetch_add(1, Ordering::Relaxed);
         self.request_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -269,7 +274,7 @@ impl Connection {
         self.requests.load(Ordering::Acquire)
     }
 
-    /// Whether less is in flight than given. If not, the driver is woken when something ends.
+    /// Whether the requests in flight are below both limits. If not, the driver is woken when one finishes.
     pub(super) fn takes_requests(&self, requests_max: usize, bytes_max: usize) -> bool {
         let takes = || {
             self.requests.load(Ordering::SeqCst) < requests_max && self.request_bytes.load(Ordering::SeqCst) < bytes_max
@@ -278,11 +283,11 @@ impl Connection {
             return true;
         }
         self.paused.store(true, Ordering::SeqCst);
-        // What ended between the two looks has not seen the flag.
+        // Check again, because a request that finished in between did not see the flag.
         takes()
     }
 
-    /// Waits until a backlog may be queued; `false`: the connection is closing.
+    /// Waits until a backlog may be queued. Returns `false` if the connection is closing.
     pub async fn room(&self) -> bool {
         loop {
             let mut drained = std::pin::pin!(self.room.notified());
@@ -295,12 +300,12 @@ impl Connection {
         }
     }
 
-    /// Where the driver is to be woken; to be called before it looks.
+    /// Registers the driver's waker. Must be called before the driver checks the queue.
     pub(super) fn watch(&self, driver: &std::task::Waker) {
         self.driver.register(driver);
     }
 
-    /// Hands what is queued to the driver, whose own buffer is empty, and tells it what others want.
+    /// Swaps the queued output into the driver's empty buffer, and returns the pending instructions.
     pub(super) fn collect(&self, empty: &mut BytesMut) -> Orders {
         debug_assert!(empty.is_empty());
         let mut shared = self.shared.lock();
@@ -330,7 +335,7 @@ impl Connection {
         self.queues.allowance()
     }
 
-    /// Gives back the memory of an empty queue.
+    /// Frees the queue's buffer if it is empty.
     pub(super) fn rest(&self) {
         let mut shared = self.shared.lock();
         if shared.out.is_empty() && shared.out.capacity() > QUIET_BUFFER_BYTES {
@@ -338,7 +343,7 @@ impl Connection {
         }
     }
 
-    /// The driver has gone: nothing more is queued, what was is dropped.
+    /// Called when the driver exits. Drops the queued output and accepts no more.
     pub(super) fn end(&self) {
         self.close(None);
         let mut shared = self.shared.lock();
@@ -354,7 +359,7 @@ impl Drop for Connection {
 }
 
 impl Shared {
-    /// What is queued has changed.
+    /// Updates the gateway's total after the queue has changed.
     fn count(&mut self, queues: &Queues) {
         queues.count(&mut self.counted, self.out.len() + self.writing);
     }
@@ -367,23 +372,24 @@ pub struct InFlight {
 }
 
 impl InFlight {
-    /// The connection it came over.
+    /// The connection it arrived on.
     pub fn connection_id(&self) -> ConnectionId {
         self.connection.id
     }
 
-    /// Answers the request, which ends with it: first the answer is queued, then nothing is in flight any more, so that a
-    /// drain, which waits for what is in flight, does not close the connection in between.
+    /// Answers and completes the request. The response is queued before the request stops counting as in flight, so a
+    /// drain, which waits for requests in flight, cannot close the connection in between.
     pub fn reply(self, operation: u16, request_id: u32, write: impl FnOnce(&mut BytesMut)) {
         self.connection.reply(operation, request_id, write);
     }
 
-    /// Refuses the request; the same holds.
+    /// Refuses the request, with the same ordering as `reply`.
     pub fn refuse(self, operation: u16, request_id: u32, fault: &Fault) {
         self.connection.refuse(operation, request_id, fault);
     }
 
-    /// Answers the request and does what else is to be done in the same moment; the same holds.
+    /// Completes the request by running `act`, which queues the response and makes any related changes under the same
+    /// lock. Has the same ordering as `reply`.
     pub fn finish(self, act: impl FnOnce(&mut Shared)) {
         self.connection.update(act);
     }

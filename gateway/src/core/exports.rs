@@ -1,7 +1,10 @@
-//! Exports that are being read: each holds the segments of one cut, so that their files stay while they are copied.
+//! Open exports. Each pins the segments of one consistent snapshot, so their files remain while they are being copied.
 //!
-//! What always holds: there are at most [`EXPORTS_MAX`]; one that nobody has asked for anything for [`IDLE`] is gone, and so
-//! is what it held; a path that was not listed is not read, whatever it says.
+//! Invariants:
+//!
+//! - There are at most [`EXPORTS_MAX`].
+//! - An export that is unused for [`IDLE`] is closed, and its segments are released.
+//! - Only listed paths can be read.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -15,9 +18,9 @@ use parking_lot::Mutex;
 use sequencer::Cut;
 use tokio::time::Instant;
 
-/// Each may keep files on the disk that merges would have let go.
+/// Limited because each may keep files on disk that compaction would have deleted.
 pub(crate) const EXPORTS_MAX: usize = 4;
-/// Longer than any pause of a command that lives.
+/// Longer than any pause of a command that is still running.
 const IDLE: Duration = Duration::from_secs(300);
 
 /// The exports of a node.
@@ -34,13 +37,13 @@ impl Default for Exports {
 
 struct Export {
     used: Instant,
-    /// `None` while segments are being made.
+    /// `None` while segments are being written.
     content: Option<Result<Arc<Content>, Fault>>,
 }
 
-/// The files of one cut.
+/// The files of one snapshot.
 pub struct Content {
-    /// Of each shard.
+    /// One segment set per shard.
     pub sets: Vec<Arc<SegmentSet>>,
     files: Vec<ExportedFile>,
     places: HashMap<String, usize>,
@@ -48,7 +51,7 @@ pub struct Content {
 
 /// A file of an export.
 pub struct ExportedFile {
-    /// Where it lies in a data directory.
+    /// Its path within a data directory.
     pub path: String,
     /// Its length.
     pub bytes: u64,
@@ -61,7 +64,7 @@ enum Source {
 }
 
 impl Exports {
-    /// Takes a place for a cut to come, before it costs anything.
+    /// Reserves an export id before the costly snapshot is taken.
     pub fn begin(self: &Arc<Self>) -> Result<u64, Fault> {
         let mut held = self.held.lock();
         if held.len() >= EXPORTS_MAX {
@@ -76,7 +79,7 @@ impl Exports {
         Ok(id)
     }
 
-    /// Waits for the segments of the cut and makes them readable.
+    /// Waits for the snapshot's segments and makes them readable.
     pub async fn fill(&self, id: u64, cut: Cut) {
         let sets = cut.sealed().await;
         let content = sets.map(|sets| Arc::new(Content::new(sets))).map_err(Fault::from);
@@ -85,7 +88,7 @@ impl Exports {
         }
     }
 
-    /// What an export holds; `None` while its segments are being made.
+    /// Returns an export's content, or `None` while its segments are being written.
     pub fn content(&self, id: u64) -> Result<Option<Arc<Content>>, Fault> {
         let mut held = self.held.lock();
         let export = held.get_mut(&id).ok_or_else(|| {
@@ -95,15 +98,15 @@ impl Exports {
         export.content.clone().transpose()
     }
 
-    /// Lets go of one.
+    /// Releases an export.
     pub fn close(&self, id: u64) {
         let closed = self.held.lock().remove(&id);
-        // Files may go with it: not under the lock.
+        // Dropping it may delete files, so do it outside the lock.
         drop(closed);
     }
 }
 
-/// Ends an export that is idle.
+/// Closes an export once it has been idle for too long.
 async fn expire(exports: Weak<Exports>, id: u64) {
     loop {
         let Some(exports) = exports.upgrade() else { return };
@@ -140,7 +143,7 @@ impl Content {
         &self.files
     }
 
-    /// Bytes of a file from `offset` on: fewer than asked for only at its end. Blocks.
+    /// Reads a file at `offset`. The result is short only at the end of the file. Blocks the thread.
     pub fn read(&self, path: &str, offset: u64, bytes: usize) -> Result<Vec<u8>, Fault> {
         let place = self.places.get(path);
         let place = place.ok_or_else(|| Fault::new(Code::BadField, format!("{path} is not in this export")))?;

@@ -1,4 +1,4 @@
-//! The core of this process: direct calls.
+//! The in-process core, reached by direct calls.
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -25,7 +25,7 @@ use crate::session::{Gateway, Tokens};
 use crate::wire::convert;
 use crate::wire::operation::Operation;
 
-/// What stores, orders and delivers in this process, and the keys that sign for it.
+/// This process's storage, ordering and delivery components, and its signing keys.
 pub(crate) struct LocalCore {
     pub(crate) services: Arc<Services>,
     pub(crate) tails: Arc<Tails>,
@@ -33,13 +33,13 @@ pub(crate) struct LocalCore {
     pub(crate) tokens: Arc<dyn Tokens>,
     pub(crate) limits: Arc<Limits>,
     pub(crate) clock: Arc<dyn Clock>,
-    /// Who may make an account.
+    /// The registration policy.
     pub(crate) registration: Admission,
-    /// Who says of others who they are.
+    /// The trusted external identity providers.
     pub(crate) issuers: Arc<Issuers>,
-    /// What becomes of the messages of who goes.
+    /// Policy for the messages of deleted accounts.
     pub(crate) deletion: Deletion,
-    /// The data directory was made by `--dev`: so is what is exported of it.
+    /// Whether the data directory was created by `--dev`. Exports inherit this mark.
     pub(crate) dev: bool,
     pub(crate) exports: Arc<Exports>,
     pub(crate) hooks: Arc<Hooks>,
@@ -48,11 +48,11 @@ pub(crate) struct LocalCore {
     pub(crate) level: NodeLevel,
     /// The gateways of other processes.
     pub(crate) followers: Followers,
-    /// The one in this process.
+    /// The gateway in this process.
     pub(crate) gateway: OnceLock<Weak<Gateway>>,
 }
 
-/// What operations ask of it.
+/// Accessors for the operation handlers.
 impl LocalCore {
     pub(crate) fn services(&self) -> &Services {
         &self.services
@@ -74,12 +74,12 @@ impl LocalCore {
         &self.tails
     }
 
-    /// What this node says of itself.
+    /// This node's metadata.
     pub(crate) fn about(&self) -> &About {
         &self.about
     }
 
-    /// Of clients, to this process.
+    /// Number of client connections to this process.
     pub(crate) fn connections(&self) -> usize {
         self.gateway.get().and_then(Weak::upgrade).map_or(0, |gateway| gateway.connections())
     }
@@ -116,7 +116,7 @@ impl LocalCore {
         self.sequencer.history()
     }
 
-    /// Whether there is a shard of this number on the wire.
+    /// Whether a shard has this wire number.
     pub(crate) fn has_shard(&self, number: u32) -> bool {
         self.sequencer.shards().iter().any(|shard| convert::slot(shard.id()) == number)
     }
@@ -136,7 +136,7 @@ impl Core for LocalCore {
         let _ = self.gateway.set(Arc::downgrade(gateway));
     }
 
-    /// The gateway of this process does, with the same keys.
+    /// The in-process gateway verifies tokens itself, with the same keys.
     fn verifies(&self) -> bool {
         false
     }

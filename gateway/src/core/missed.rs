@@ -1,4 +1,4 @@
-//! What a connection has missed of a shard: the answer to its announcement, as gateways see it.
+//! The gateway's view of a subscription response: the data that a connection has missed on a shard.
 
 use fanout::tail::Attachment;
 use logstore::id::LogIndex;
@@ -6,10 +6,10 @@ use sequencer::Record;
 
 use crate::wire::row::Row;
 
-/// The answer to an announcement.
+/// The response to a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Missed {
-    /// It took effect after this entry: live deliveries above it are complete.
+    /// The subscription took effect after this entry. Live delivery is complete above it.
     pub as_of: LogIndex,
     /// Conversations that changed after the cursor.
     pub rows: Vec<Row>,

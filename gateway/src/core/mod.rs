@@ -1,7 +1,8 @@
-//! What is behind the access layer: whoever stores, orders and delivers, in this process or in another.
+//! The gateway's interface to a core, which stores, orders and delivers messages in this process or another.
 //!
-//! A connection knows frames, tokens, limits and its own place in the tails; everything else it passes on, by the operation's
-//! code, to a [`Core`]. So a rule can be changed, and the process that holds it started anew, without a connection being dropped.
+//! A connection knows only frames, tokens, limits and its own position in the tails. It forwards everything else to a
+//! [`Core`], by operation code. A business rule can therefore be changed, and its process restarted, without dropping
+//! connections.
 
 pub(crate) mod exports;
 mod local;
@@ -29,18 +30,18 @@ pub(crate) use local::LocalCore;
 pub use missed::Missed;
 pub(crate) use remote::{Followed, RemoteCore};
 
-/// The body of an answer, or why there is none.
+/// A response body, or an error.
 pub type Answer = Result<Bytes, Fault>;
 
-/// An entry of each of some shards, ascending.
+/// A log index for each of several shards, in ascending shard order.
 pub type Positions = Vec<(ShardId, LogIndex)>;
 
-/// Why an announcement was not answered.
+/// The reason a subscription failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unannounced {
     /// The cursor is ahead of the shard, even after a linearizable read. An older core says this whenever its replica lags.
     Behind,
-    /// Anything else: the shard is to be announced again.
+    /// Any other failure. The subscription must be retried.
     Refused(Fault),
 }
 
@@ -61,53 +62,56 @@ impl Unannounced {
     }
 }
 
-/// All that a gateway asks of a core.
+/// Everything that a gateway needs from a core. To "announce" is to subscribe a connection to a shard.
 ///
 /// Contract:
-/// - Whoever is spoken for over a connection was introduced on it. A core in another process believes nothing else.
-/// - What one connection sends is handed to each shard in the order of the calls of [`Core::send`].
-/// - Every request is answered once, also when the core it went to is lost: then with what a retry under the same id finds out.
-/// - Deliveries of one shard come in the order of its log. What was missed is told by a reset, after which connections announce
-///   anew; a delivery may come before the answer to the announcement it follows from.
+///
+/// - A caller must have been introduced on the connection it uses. A remote core trusts nothing else.
+/// - One connection's messages reach each shard in the order of the [`Core::send`] calls.
+/// - Every request is answered exactly once. If its core is lost, the answer is one that a retry with the same id
+///   resolves.
+/// - A shard's deliveries arrive in log order. Missed deliveries are signalled by a reset, after which connections
+///   resubscribe. A delivery may arrive before the response to the subscription that caused it.
 pub trait Core: Send + Sync + 'static {
-    /// The history of the cluster.
+    /// The cluster's history id.
     fn history(&self) -> HistoryId;
 
     /// Its shards, ascending.
     fn shards(&self) -> Arc<[ShardId]>;
 
-    /// From now on deliveries go to this gateway. Called once.
+    /// Starts sending deliveries to this gateway. Called once.
     fn follow(self: Arc<Self>, gateway: &Arc<Gateway>);
 
-    /// Whether it verifies the token of whomever it is asked for, and gives a pass for it: then the gateway need not.
+    /// Whether this core verifies each caller's token and issues a pass for it, so that the gateway need not.
     fn verifies(&self) -> bool;
 
-    /// Somebody shows this token on a connection. It was found to be good, unless this core [verifies](Core::verifies) it. Called before
-    /// anything is asked for him.
+    /// Registers the token presented on a connection. The gateway has verified it, unless this core
+    /// [verifies](Core::verifies) tokens. Called before any request for that caller.
     fn introduce(&self, connection: &Connection, token: &str);
 
-    /// Answers what needs no waiting; `None`: [`Core::answer`] does, and may repeat what this has done.
+    /// Answers a request that needs no waiting. On `None`, call [`Core::answer`], which may repeat the work done here.
     fn answer_now(&self, caller: Caller, operation: Operation, body: &Bytes) -> Option<Answer>;
 
-    /// Answers an operation that may wait. Called while the connection stands over which it is asked.
+    /// Answers a request that may wait. Called while the requesting connection is still open.
     fn answer(self: Arc<Self>, caller: Caller, operation: Operation, body: Bytes) -> BoxFuture<'static, Answer>;
 
-    /// Sends checked messages. `done` is called once with one outcome each, in order, on a thread that must not be held up.
+    /// Sends validated messages. `done` is called once, with one outcome per message in order, on a thread that must
+    /// not block.
     fn send(&self, sender: UserId, origin: ConnectionId, messages: Vec<Outgoing>, done: Done);
 
-    /// A device is connected from now on, until it is detached.
+    /// Registers a device as connected, until it is detached.
     fn here(self: Arc<Self>, user: UserId, device: Arc<Device>);
 
-    /// Announces a connection on the shards of its cursors. Gives those on which it has missed nothing, each with the entry as of which that
-    /// is so; nothing is known of the others.
+    /// Subscribes a connection to the shards in `cursors`. Returns the shards on which it has missed nothing, each with
+    /// the log index as of which that holds. The state of the others is unknown.
     fn announce_to_all(&self, listener: Listener, user: UserId, cursors: Positions) -> BoxFuture<'_, Positions>;
 
-    /// Announces a connection on one shard, and reads what it missed there.
+    /// Subscribes a connection to one shard, and reads what it missed there.
     fn announce(&self, shard: ShardId, announcement: Announcement) -> BoxFuture<'_, Result<Missed, Unannounced>>;
 
-    /// Nothing is delivered to a connection any more. Called when none of its announcements is under way.
+    /// Stops deliveries to a connection. Called when none of its subscription requests is in flight.
     fn detach(&self, gateway: &Gateway, connection: ConnectionId, user: UserId);
 
-    /// A connection that has sent is closed.
+    /// Releases the state of a closed connection that has sent messages.
     fn forget(&self, connection: ConnectionId);
 }

@@ -1,10 +1,14 @@
-//! A core in another process: one of several is followed, and when it is gone the next one is.
+//! A core in another process. The gateway follows one of several cores, and fails over to the next when it is lost. A
+//! "line" is the link to one core.
 //!
-//! What always holds: all shards are followed at one core, and messages go to those that lead ([`super::routes`]). When another one is
-//! followed, connections that had their answers go on there from the entry up to which everything was passed on to them; every other
-//! announces anew, with the cursor told on it, so that what was missed in between is read from the log. A question that was under way is
-//! asked again if that changes nothing; else its caller is told that the outcome is unknown. A core of another history is never followed:
-//! connections here have been told of this one's. Whatever is asked for somebody goes with what proves him, which his connection keeps.
+//! Invariants:
+//!
+//! - All shards are followed at one core, while sends go to each shard's leader ([`super::routes`]).
+//! - After a failover, connections that were caught up resume from the last fully delivered entry. All others
+//!   resubscribe with their cursors, so anything missed in between is read from the log.
+//! - A request in flight is retried if that is harmless. Otherwise its caller learns that the outcome is unknown.
+//! - A core with a different history id is never followed, because the connections' cursors refer to the current one.
+//! - Every request made for a user carries the user's credential, which their connection stores.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
@@ -30,16 +34,16 @@ use crate::link::{self, Greeted, Line, Live, Over, Passed, Sender, Unanswered};
 use crate::session::Gateway;
 use crate::wire::operation::{Effect, Operation};
 
-/// After all cores were tried.
+/// Delay after all cores have been tried.
 pub(super) const TRY_AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// How long a request waits for a core, all attempts together.
+/// How long a request waits for a core, across all attempts.
 const REPEAT_WITHIN: Duration = Duration::from_secs(10);
 
 /// The cores of a gateway.
 pub(crate) struct RemoteCore {
     cores: Vec<SocketAddr>,
     tls: Option<PeerTls>,
-    /// Where clients connect: cores are told.
+    /// The gateway's client address, which is reported to cores.
     listen: SocketAddr,
     history: HistoryId,
     shards: Arc<[ShardId]>,
@@ -50,12 +54,12 @@ pub(crate) struct RemoteCore {
     gateway: OnceLock<Weak<Gateway>>,
 }
 
-/// Which core is followed, for people.
+/// The currently followed core, for status output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Followed {
-    /// This one.
+    /// This core is followed.
     Core(SocketAddr, NodeId),
-    /// None; what the last one said that was tried.
+    /// No core is followed. Holds the error from the last one tried.
     Nobody(String),
 }
 
@@ -68,7 +72,7 @@ impl RemoteCore {
         listen: SocketAddr,
         failed: impl Fn(&str),
     ) -> Arc<RemoteCore> {
-        // Gateways that know the same cores do not all begin with the same one.
+        // Spreads out gateways that have the same list of cores.
         let first = rand::random_range(0..cores.len().max(1));
         cores.rotate_left(first);
         let mut is_told = false;
@@ -96,12 +100,12 @@ impl RemoteCore {
         })
     }
 
-    /// What verifies tokens, with the newest keys that a core has told.
+    /// The token verifier, with the newest keys received from a core.
     pub(crate) fn keys(&self) -> Arc<ToldKeys> {
         self.keys.clone()
     }
 
-    /// Which core is followed.
+    /// The currently followed core.
     pub(crate) fn followed(&self) -> Followed {
         self.followed.lock().clone()
     }
@@ -117,7 +121,7 @@ impl RemoteCore {
         Ok((greeted, line, live))
     }
 
-    /// From now on this core is asked.
+    /// Directs requests to this core from now on.
     fn begin(&self, core: SocketAddr, node: NodeId, line: &Arc<Line>) {
         tracing::info!(%core, node = node.0, "follows a core");
         metrics::counter!("skein_cores_followed_total").increment(1);
@@ -129,7 +133,7 @@ impl RemoteCore {
         *self.followed.lock() = Followed::Nobody(format!("{last}: {why}"));
     }
 
-    /// The line to a core, waited for until `deadline`.
+    /// Waits until `deadline` for a line to a core.
     async fn line(&self, deadline: Instant) -> Option<Arc<Line>> {
         let mut lines = self.line.subscribe();
         let found = tokio::time::timeout_at(deadline, lines.wait_for(Option::is_some)).await;
@@ -148,7 +152,7 @@ impl RemoteCore {
         self.gateway.get().and_then(Weak::upgrade).map(|gateway| gateway.proof(connection)).unwrap_or_default()
     }
 
-    /// Keeps of a request that was taken what the next core has to be told.
+    /// Records an accepted request's presence state, which must be registered again at the next core.
     fn note(&self, asker: Option<&Connection>, operation: Operation, body: &[u8]) {
         if Attention::is_said_by(operation)
             && let Some((asker, gateway)) = asker.zip(self.gateway.get().and_then(Weak::upgrade))
@@ -167,14 +171,14 @@ impl RemoteCore {
                 Err(Unanswered::Lost) if operation.about().effect != Effect::Once => {}
                 Err(unanswered) => return Err(unanswered.into()),
             }
-            // The next core is followed in a moment, or the same is asked again.
+            // Shortly, the next core will be followed, or the same one is retried.
             tokio::time::sleep(TRY_AGAIN_AFTER / 10).await;
         }
         Err(Unanswered::Unsent.into())
     }
 }
 
-/// The first that answers, or what the last one said.
+/// Returns the greeting of the first core that responds, or the last error.
 async fn any(cores: &[SocketAddr], tls: Option<&PeerTls>) -> Result<Greeted, String> {
     let mut why = "there is none".to_string();
     for core in cores {
@@ -186,14 +190,16 @@ async fn any(cores: &[SocketAddr], tls: Option<&PeerTls>) -> Result<Greeted, Str
     Err(why)
 }
 
-/// Follows one core after the other, as long as there is a gateway. One that leaves is asked until another is followed.
+/// Follows one core after another for as long as the gateway exists. A core that is shutting down keeps receiving
+/// requests until another is followed.
 async fn follow(cores: Arc<RemoteCore>, gateway: Weak<Gateway>) {
     let (mut failed, mut left, mut passed) = (0, None::<Arc<Line>>, Passed::new(cores.shards.clone()));
     for core in cores.cores.iter().copied().cycle() {
         match cores.open(core, &gateway).await {
             Ok((greeted, line, live)) => {
                 let Some(here) = gateway.upgrade() else { return line.close() };
-                // This core may be behind: an entry of the last one, given after an answer of this one, would move a cursor over what lies between.
+                // Finish the previous core's deliveries first. The new core may be behind, and an old entry delivered
+                // after one of its responses would move a cursor past the entries in between.
                 here.settle();
                 cores.begin(core, greeted.node, &line);
                 left.take().inspect(|left| left.finish());
@@ -263,7 +269,7 @@ impl Core for RemoteCore {
     }
 
     fn answer(self: Arc<Self>, caller: Caller, operation: Operation, body: Bytes) -> BoxFuture<'static, Answer> {
-        // Found now: it may be closed by the time that there is a core.
+        // Look it up now, because it may have closed by the time a core is available.
         let asker = self.connection(caller.connection);
         async move { self.ask(caller, asker.as_deref(), operation, body).await }.boxed()
     }
@@ -279,7 +285,7 @@ impl Core for RemoteCore {
     }
 
     fn here(self: Arc<Self>, user: UserId, device: Arc<Device>) {
-        // Without a line: the next core that is followed is told of all devices.
+        // Without a line there is nothing to do: the next followed core is sent all devices.
         if let Some(line) = self.line_now() {
             line.here(user, &device, self.proof(device.connection));
         }
@@ -307,7 +313,7 @@ impl Core for RemoteCore {
     }
 
     fn detach(&self, _: &Gateway, connection: ConnectionId, user: UserId) {
-        // Without a line there is nobody who has it announced.
+        // Without a line, no core holds a subscription for it.
         if let Some(line) = self.line_now() {
             line.detach(connection, user);
         }

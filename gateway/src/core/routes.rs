@@ -1,10 +1,13 @@
-//! The ways of a gateway's messages: straight to the core that leads their shard, if it is known and reached; else to the one that is followed,
-//! which carries them on.
+//! Routing of a gateway's sends. A message goes directly to the core that leads its shard, if that core is known and
+//! reachable. Otherwise it goes to the followed core, which forwards it.
 //!
-//! What always holds: beside the core that is followed there is at most one line to each, opened when messages are for it and closed when it
-//! leads nothing any more, so that nobody waits for one that the others have replaced. A range of buckets changes its way while nothing is
-//! under way there, or after [`PATIENCE`]: then later messages may overtake earlier ones, are refused for that, and sent again in their order
-//! by their connection. What was open at a core that is gone is sent again in the same way.
+//! Invariants:
+//!
+//! - Apart from the followed core's, there is at most one line to each core. It is opened on demand and closed once
+//!   that core leads no shard, so that no send waits for a core that the others have replaced.
+//! - A bucket range changes route only when it has nothing in flight, or after [`PATIENCE`]. In the second case, later
+//!   messages may overtake earlier ones. They are then refused, and their connection resends them in order.
+//! - Messages left unanswered by a lost core are resent in the same way.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -21,16 +24,16 @@ use tokio::sync::watch;
 
 use crate::link::{self, Leads, Line, Live, Sender};
 
-/// A detour costs a millisecond, an overtaken message some twenty.
+/// How long a busy range keeps its old route. A detour costs a millisecond, and an overtaken message about twenty.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// Whether a core still leads anything is looked at so often.
+/// Interval between checks of whether a core still leads any shard.
 const LOOK: Duration = Duration::from_millis(100);
-/// A core that leads nothing any more answers in this time, if it lives.
+/// Time allowed for the remaining responses of a core that no longer leads any shard.
 const LAST_ANSWERS: Duration = Duration::from_millis(200);
-/// After a core could not be reached, or is not needed any more.
+/// Delay before reconnecting to a core that was unreachable or no longer needed.
 const TRY_AGAIN_AFTER: Duration = Duration::from_millis(500);
 
-/// All of them.
+/// The routing table, and the lines to leaders.
 pub(super) struct Routes {
     cores: Vec<SocketAddr>,
     tls: Option<PeerTls>,
@@ -41,25 +44,25 @@ pub(super) struct Routes {
 
 #[derive(Default)]
 struct State {
-    /// One a range of buckets.
+    /// One route per bucket range.
     ranges: Vec<Route<Line>>,
-    /// None: it is being opened, or cannot be just now.
+    /// `None` while the line is being opened or cannot be opened.
     lines: HashMap<NodeId, Option<Arc<Line>>>,
 }
 
-/// Where messages to a range of buckets go.
+/// The route of one bucket range.
 struct Route<L> {
     taken: Weak<L>,
     under_way: usize,
-    /// Since when there has been a better one.
+    /// Since when a better route has been available.
     better_since: Option<Instant>,
 }
 
-/// Messages of one request that take one way.
+/// The messages of one request that share a route.
 struct Part {
     line: Arc<Line>,
     messages: Vec<Outgoing>,
-    /// Of each message, where it was and which range it is for.
+    /// Each message's position in the request, and its bucket range.
     positions: Vec<u32>,
     ranges: Vec<usize>,
     /// How many of them are for shards that the core leads.
@@ -67,7 +70,7 @@ struct Part {
 }
 
 impl Routes {
-    /// To those of `cores` that are of this history; `followed` is asked when there is no other way.
+    /// Routes to those `cores` that have this history id. `followed` is the fallback.
     pub(super) fn new(
         cores: Vec<SocketAddr>,
         tls: Option<PeerTls>,
@@ -77,9 +80,9 @@ impl Routes {
         Routes { cores, tls, history, followed, state: Mutex::default() }
     }
 
-    /// Hands messages on; `done` hears of all of them, in order.
+    /// Forwards messages. `done` receives all their outcomes, in order.
     pub(super) fn send(self: &Arc<Self>, followed: &Arc<Line>, sender: Sender, messages: Vec<Outgoing>, done: Done) {
-        // One of an older version does not say who leads.
+        // A core running an older version does not report leaders.
         let Some(leads) = followed.leads() else { return followed.send(sender, messages, done) };
         let count = messages.len();
         let mut parts = self.split(followed, &leads, messages);
@@ -93,7 +96,7 @@ impl Routes {
         }
     }
 
-    /// A connection that has sent is closed.
+    /// Releases the state of a closed connection that has sent messages.
     pub(super) fn forget(&self, connection: ConnectionId) {
         self.state.lock().lines.values().flatten().for_each(|line| line.forget(connection));
     }
@@ -126,7 +129,7 @@ impl Routes {
         parts
     }
 
-    /// The line to who leads, or the one that is there until that is opened.
+    /// Returns the line to the leader, or the followed line until that one is open.
     fn best(self: &Arc<Self>, state: &mut State, followed: &Arc<Line>, leader: Option<NodeId>) -> Arc<Line> {
         let Some(leader) = leader.filter(|leader| *leader != followed.node()) else { return followed.clone() };
         match state.lines.entry(leader) {
@@ -139,7 +142,7 @@ impl Routes {
         }
     }
 
-    /// Has a line to a node as long as that one leads anything.
+    /// Keeps a line open to a node for as long as it leads any shard.
     async fn reach(self: Arc<Self>, node: NodeId) {
         if let Some((line, mut live)) = self.open(node).await {
             self.state.lock().lines.insert(node, Some(line.clone()));
@@ -157,7 +160,7 @@ impl Routes {
         self.state.lock().lines.remove(&node);
     }
 
-    /// Which address is whose the cores say themselves.
+    /// Opens a line to `node`. Finds its address by asking each core for its node id.
     async fn open(&self, node: NodeId) -> Option<(Arc<Line>, Live)> {
         for core in &self.cores {
             let Ok((channel, greeted)) = link::greet(*core, self.tls.as_ref()).await else { continue };
@@ -168,7 +171,7 @@ impl Routes {
         None
     }
 
-    /// Waits until the core that is followed says so, or until there is no gateway any more.
+    /// Waits until the followed core reports that `node` leads no shard, or until the gateway is gone.
     async fn leads_nothing(&self, node: NodeId) {
         let leads = || self.followed.borrow().as_ref().and_then(|followed| followed.leads());
         while self.followed.has_changed().is_ok() && leads().is_none_or(|leads| leads.name(node)) {
@@ -197,7 +200,8 @@ impl<L> Default for Route<L> {
 }
 
 impl<L> Route<L> {
-    /// The way for one more message: the best, or the one before while it is open and its messages are not answered.
+    /// Chooses the route for one more message: the best one, or the previous one while it is open and has unanswered
+    /// messages.
     fn take(&mut self, best: &Arc<L>, is_open: impl Fn(&L) -> bool, now: Instant) -> Arc<L> {
         let before = self.taken.upgrade().filter(|before| self.under_way > 0 && is_open(before));
         self.under_way += 1;

@@ -1,7 +1,10 @@
-//! Whoever watches others goes on doing so at the next core that his gateway follows.
+//! Re-registers presence watches when the gateway follows a new core.
 //!
-//! What always holds: it is asked for as the client would, so that the core decides anew who may; the answer is pushed, for somebody may
-//! have come or gone in between; a few are asked for at a time.
+//! Invariants:
+//!
+//! - Each watch is requested as the client would request it, so the core checks permissions again.
+//! - The response is pushed to the client, because presence may have changed in between.
+//! - Only a few requests run at a time.
 
 use std::sync::Arc;
 
@@ -16,12 +19,12 @@ use crate::session::Gateway;
 use crate::wire::operation::Operation;
 use crate::wire::proto;
 
-/// Connections that are asked for at once: each question goes on to all nodes.
+/// Number of connections renewed concurrently. Each request fans out to all nodes.
 const AT_ONCE: usize = 16;
-/// Of one question. Shards that the lost core led have another leader well within so many pauses.
+/// Attempts per request. The lost core's shards have new leaders well within this many retry delays.
 const TRIES: usize = 50;
 
-/// Ends when all were asked for, or the line is closed.
+/// Renews all watches. Returns when done, or when the line closes.
 pub(super) async fn renew(gateway: Arc<Gateway>, line: Arc<Line>) {
     let (gateway, line) = (&gateway, &line);
     let of_one = |(connection, watched): (Arc<Connection>, Vec<UserId>)| async move {
@@ -34,7 +37,7 @@ pub(super) async fn renew(gateway: Arc<Gateway>, line: Arc<Line>) {
     stream::iter(gateway.watchers()).for_each_concurrent(AT_ONCE, of_one).await;
 }
 
-/// What these users are now, encoded.
+/// Watches these users and returns their current presence, encoded.
 async fn watch(line: &Line, connection: &Connection, users: &[UserId]) -> Option<bytes::Bytes> {
     let caller = Caller { user: connection.who()?.user, connection: connection.id(), ..Caller::NOBODY };
     let question = proto::AskPresence { users: users.iter().map(|user| user.0).collect() };

@@ -1,8 +1,10 @@
-//! `POST /v1/OPERATION`: any operation of the protocol, asked by whoever holds a token, with JSON for its bodies.
+//! The HTTP API, `POST /v1/OPERATION`: any protocol operation, with a bearer token and JSON bodies.
 //!
-//! What always holds: a request is answered as it would be on the client port ([`ask_once`]); there are so many at a time, each so large and
-//! for so long, and one that is still arriving takes nobody's place; a refusal says in JSON what it says there, and has the status that is
-//! nearest to it ([`status_of`]).
+//! Invariants:
+//!
+//! - A request is handled exactly as on the client port ([`ask_once`]).
+//! - Requests are bounded in number, size and duration. One that is still arriving does not hold a permit.
+//! - A refusal carries the same error as on the client port, in JSON, with the closest HTTP status ([`status_of`]).
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, SystemTime};
@@ -26,16 +28,16 @@ use crate::wire::json::{self, Body, Written};
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto};
 
-/// Requests at a time: what each may hold, an answer of a megabyte and its JSON, is some hundred megabytes together.
+/// Maximum number of concurrent requests. Each may hold a 1 MB response and its JSON, a few hundred megabytes in total.
 pub(crate) const CALLS_MAX: usize = 128;
-/// JSON of a request: a frame's 64 KiB, of which every byte may need four.
+/// Maximum size of a JSON request: a frame's 64 KiB, at up to four bytes of JSON per byte.
 pub(crate) const JSON_BYTES_MAX: usize = 256 << 10;
-/// For a request to arrive whole.
+/// Timeout for receiving a whole request.
 pub(crate) const ARRIVES_WITHIN: Duration = Duration::from_secs(10);
-/// When those should come back who are turned away.
+/// Retry delay for rejected requests.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
 
-/// What answers requests for operations, as soon as clients are taken.
+/// The handler state for API requests. It serves them once the node accepts clients.
 pub(crate) struct Calls {
     gateway: OnceLock<Weak<Gateway>>,
     places: Semaphore,
@@ -48,7 +50,7 @@ impl Default for Calls {
 }
 
 impl Calls {
-    /// From now on this gateway answers.
+    /// Starts passing requests to this gateway.
     pub(crate) fn pass_to(&self, gateway: &Arc<Gateway>) {
         let _ = self.gateway.set(Arc::downgrade(gateway));
     }
@@ -60,7 +62,7 @@ impl Calls {
     }
 }
 
-/// Answers one request, whatever comes. The connection ends with it: nobody keeps a place for what he may ask later.
+/// Handles one request and then closes the connection, so that idle keep-alive connections take up no capacity.
 pub(super) async fn call(State(pages): State<Pages>, Path(name): Path<String>, request: Request) -> Response {
     let mut response = match answer(&pages.calls, &name, request).await {
         Ok(answer) => answer.into_response(),
@@ -85,7 +87,7 @@ async fn answer(calls: &Calls, name: &str, request: Request) -> Result<String, F
     serde_json::to_string(&answer).map_err(|error| Fault::new(Code::Internal, error.to_string()))
 }
 
-/// `Authorization: Bearer TOKEN`; empty: there is none.
+/// Extracts the token from `Authorization: Bearer TOKEN`. Empty if there is none.
 fn token_of(headers: &HeaderMap) -> &str {
     let said = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let bearer = said.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
@@ -102,7 +104,7 @@ async fn read(mut request: Request) -> Result<Bytes, Fault> {
     })
 }
 
-/// In memory JSON is much larger than it was on its way.
+/// Parses the body. Parsed JSON takes much more memory than its text.
 fn parse(said: &[u8]) -> Result<Json, Fault> {
     if said.is_empty() {
         return Ok(Json::Object(Default::default()));
@@ -110,7 +112,7 @@ fn parse(said: &[u8]) -> Result<Json, Fault> {
     serde_json::from_slice(said).map_err(|error| Fault::new(Code::BadBody, format!("the body is not JSON: {error}")))
 }
 
-/// The request as a frame would have it, and no larger than one.
+/// Encodes the request as a frame body, subject to the frame size limit.
 fn encode(gateway: &Gateway, operation: Operation, json: &Json) -> Result<Bytes, Fault> {
     let clock = MessageClock::new(gateway.now(), SystemTime::now());
     let body = Body::request(operation, json, &|| clock.id().0);
@@ -136,7 +138,7 @@ pub(super) fn refuse(fault: &Fault) -> Response {
     response
 }
 
-/// What HTTP has nearest to a code. Codes without a line here have the status of their hundred.
+/// The HTTP status closest to an error code. Codes not listed here are mapped by their hundreds digit.
 pub(super) fn status_of(code: Code) -> StatusCode {
     match code {
         Code::UnknownOperation => StatusCode::NOT_FOUND,

@@ -1,7 +1,8 @@
-//! The HTTP port's connections: only so many at once, each only for so long, or as long as media comes or goes over it.
+//! The HTTP listener. Limits the number of connections and each one's lifetime, which a media transfer extends as it
+//! progresses.
 //!
-//! What always holds: whoever comes is let in. If there are too many then, the one is closed that was silent for longest: who opens connections
-//! and says nothing, or dribbles his request, keeps out nobody.
+//! Invariant: every new connection is accepted. At the limit, the one that has been silent longest is closed, so
+//! clients that open idle connections or send slowly cannot lock others out.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,9 +19,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-/// More than may ask for operations and transfer media. Each may have brought 256 KiB of a request: 100 MB together.
+/// More than the limits on API calls and media transfers combined. Each connection may buffer 256 KiB of a request: 100
+/// MB in total.
 pub(crate) const CONNECTIONS_MAX: usize = 2 * super::calls::CALLS_MAX + super::media::TRANSFERS_MAX;
-/// A probe takes milliseconds; a client that dribbles its request or keeps the connection is cut off here.
+/// A probe takes milliseconds. A client that sends slowly or keeps the connection open is cut off after this long.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Keeps at most [`CONNECTIONS_MAX`] open.
@@ -38,7 +40,7 @@ impl BoundedListener {
         BoundedListener { inner, open: Open::default(), connections_max: CONNECTIONS_MAX }
     }
 
-    /// One more is open, in the place of another if need be.
+    /// Registers a new connection, evicting another if necessary.
     fn let_in(&self) -> Patience {
         let (patience, mut open) = (Patience::begin(), self.open.lock());
         if open.len() >= self.connections_max
@@ -68,13 +70,13 @@ impl Listener for BoundedListener {
     }
 }
 
-/// When a connection's time is over.
+/// A connection's deadline.
 #[derive(Clone)]
 pub(super) struct Patience(Arc<Time>);
 
 struct Time {
     until: Mutex<Instant>,
-    /// Another one has taken its place.
+    /// Cancelled when the connection is evicted.
     closed: CancellationToken,
 }
 
@@ -84,7 +86,7 @@ impl Patience {
         Patience(Arc::new(Time { until, closed: CancellationToken::new() }))
     }
 
-    /// Something of a transfer has come or gone: it has as much time again.
+    /// Restarts the timeout, because a transfer has made progress.
     pub fn go_on(&self) {
         *self.0.until.lock() = Instant::now() + CONNECTION_TIME_MAX;
     }
@@ -100,7 +102,7 @@ impl Connected<IncomingStream<'_, BoundedListener>> for Patience {
     }
 }
 
-/// A connection that fails once its time is over.
+/// A connection that fails once its deadline has passed.
 pub(super) struct BoundedStream {
     stream: TcpStream,
     end: Pin<Box<Sleep>>,

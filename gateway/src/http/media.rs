@@ -1,9 +1,13 @@
-//! `PUT` and `GET /media/ID?…`: the bytes of media, for whoever holds an address that was signed for it.
+//! Media transfers, `PUT` and `GET /media/ID?…`, authorized by signed URLs.
 //!
-//! An upload that is cut off goes on: `HEAD` of its address says how much is there, and a `PUT` with a `Content-Range` brings the rest.
+//! An interrupted upload can resume: `HEAD` on its URL returns the number of bytes stored, and a `PUT` with a
+//! `Content-Range` sends the rest.
 //!
-//! What always holds: nothing is read of a request whose address is not good; an upload is there when it is answered, and only then;
-//! so many transfers go on at a time, and each only as long as bytes come or go.
+//! Invariants:
+//!
+//! - The body of a request with an invalid URL is never read.
+//! - An upload is acknowledged only once it is completely stored, and does not count before that.
+//! - The number of concurrent transfers is bounded, and each lasts only while data is moving.
 
 use std::io;
 use std::ops::Range;
@@ -35,20 +39,20 @@ use super::calls::refuse;
 use super::listener::Patience;
 use crate::media::{Incoming, KeptFile, Shelf, Signed, Unfit};
 
-/// Transfers at a time; each holds a piece in memory.
+/// Maximum number of concurrent transfers. Each holds one chunk in memory.
 pub(crate) const TRANSFERS_MAX: usize = 128;
-/// What is written or read at once.
+/// Size of each chunk read or written.
 const PIECE_BYTES: usize = 256 << 10;
-/// When those should come back who are turned away.
+/// Retry delay for rejected requests.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// What serves media, as soon as there is some.
+/// The handler state for media transfers. It serves them once a store is set.
 pub(crate) struct Transfers {
     of: OnceLock<Serving>,
     places: Arc<Semaphore>,
 }
 
-/// A shelf, and who is told what has come.
+/// The local media store, and the service that is notified of completed uploads.
 pub(crate) struct Serving {
     pub(crate) shelf: Arc<Shelf>,
     pub(crate) media: Arc<Media>,
@@ -62,13 +66,13 @@ impl Default for Transfers {
 }
 
 impl Transfers {
-    /// From now on this is served.
+    /// Starts serving this store.
     pub(crate) fn serve(&self, serving: Serving) {
         let _ = self.of.set(serving);
     }
 }
 
-/// Answers one request, whatever comes.
+/// Handles one request.
 pub(super) async fn transfer(
     State(pages): State<Pages>,
     ConnectInfo(patience): ConnectInfo<Patience>,
@@ -80,12 +84,12 @@ pub(super) async fn transfer(
     } else {
         answer(&pages.transfers, patience, &id, request).await.unwrap_or_else(|fault| refuse(&fault))
     };
-    // The address is all that lets somebody in: whoever has it may use it from any page.
+    // The signed URL is the only credential, so its holder may use it from any origin.
     response.headers_mut().insert(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
     response
 }
 
-/// What a browser asks before it uploads.
+/// The response to a browser's CORS preflight request.
 fn allowed() -> Response {
     let headers = [
         (ACCESS_CONTROL_ALLOW_METHODS, "GET, HEAD, PUT"),
@@ -116,12 +120,12 @@ async fn answer(transfers: &Transfers, patience: Patience, id: &str, request: Re
     download(found, &signed, &head.headers, patience, place)
 }
 
-/// What the address says, if it is good.
+/// Verifies the URL's signature and returns its parameters.
 fn check(serving: &Serving, request: &Request) -> Result<Signed, Fault> {
     let forged = || Fault::new(Code::Forbidden, "this address was not signed here, or not like this");
     let uri = request.uri();
     let Query(signed) = Query::<Signed>::try_from_uri(uri).map_err(|_| forged())?;
-    // Who may upload something may ask how much of it is there.
+    // An upload URL also allows querying the upload's progress.
     let is_upload = request.method() == Method::PUT || request.method() == Method::HEAD && signed.is_upload();
     let method = if is_upload { "PUT" } else { "GET" };
     let path = uri.path_and_query().map_or("", |path| path.as_str());
@@ -132,7 +136,7 @@ fn check(serving: &Serving, request: &Request) -> Result<Signed, Fault> {
     }
 }
 
-/// Whether an upload says of itself what was announced; states from which byte on it comes.
+/// Checks an upload's headers against what was declared. Returns the offset at which the body starts.
 fn check_head(headers: &HeaderMap, signed: &Signed) -> Result<u64, Fault> {
     let header = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
     if !header(CONTENT_TYPE).is_some_and(|mime| mime.eq_ignore_ascii_case(&signed.mime)) {
@@ -149,7 +153,7 @@ fn check_head(headers: &HeaderMap, signed: &Signed) -> Result<u64, Fault> {
     }
 }
 
-/// The first byte of a `Content-Range` that is the end of so many bytes.
+/// Returns the first byte of a `Content-Range` that extends to the end of a file of `size` bytes.
 fn rest(range: &str, size: u64) -> Option<u64> {
     let (part, all) = range.trim().strip_prefix("bytes ")?.split_once('/')?;
     let (first, last) = part.split_once('-')?;
@@ -158,7 +162,8 @@ fn rest(range: &str, size: u64) -> Option<u64> {
     (all == size && first < size && last == size - 1).then_some(first)
 }
 
-/// Says how much of an upload is there. Whoever brings it is taken to have gone: who asks wants to go on.
+/// Reports how much of an upload is stored. Cancels any request still uploading it, on the assumption that the client
+/// has lost that request and wants to resume.
 async fn has_come(serving: &Serving, media: MediaId, signed: &Signed) -> Result<Response, Fault> {
     let (shelf, turn) = (serving.shelf.clone(), serving.shelf.directory.turns.take(media).await);
     let found = blocking(move || {
@@ -171,7 +176,7 @@ async fn has_come(serving: &Serving, media: MediaId, signed: &Signed) -> Result<
             note(serving, media).await?;
             signed.size
         }
-        // With the last byte it is looked at as a whole: that one has to come.
+        // The file is verified when its last byte arrives, so that byte must be sent again.
         (false, has_come) => has_come.min(signed.size.saturating_sub(1)),
     };
     let said = [(UPLOAD_OFFSET, there.to_string())];
@@ -196,7 +201,7 @@ async fn upload(
     note(serving, media).await
 }
 
-/// Has it known that all of it is there.
+/// Records that the upload is complete.
 async fn note(serving: &Serving, media: MediaId) -> Result<(), Fault> {
     let told = serving.media.uploaded(media).await;
     if told.as_ref().is_err_and(|fault| fault.code == Code::NoSuchMedia) {
@@ -206,7 +211,8 @@ async fn note(serving: &Serving, media: MediaId) -> Result<(), Fault> {
     told
 }
 
-/// Writes what comes, a piece at a time; also what has come before it is cut off, or somebody else wants to go on.
+/// Writes the body in chunks. Data already received is also written if the request is interrupted or another takes
+/// over.
 async fn receive(
     mut incoming: Incoming,
     mut body: BodyDataStream,
@@ -265,7 +271,7 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Unfit> + S
     done.map_err(|panic| unfit(Unfit::Disk(io::Error::other(panic))))?.map_err(unfit)
 }
 
-/// Answers with all of it, or the part that is asked for.
+/// Responds with the whole file or the requested range.
 fn download(
     file: KeptFile,
     signed: &Signed,
@@ -289,7 +295,7 @@ fn download(
         (ACCEPT_RANGES, "bytes".into()),
         (CACHE_CONTROL, "private, immutable".into()),
         (ACCESS_CONTROL_EXPOSE_HEADERS, "content-range".into()),
-        // Somebody uploaded it: no browser takes it for a page of this server.
+        // This is user content, so browsers must not treat it as a page of this server.
         (X_CONTENT_TYPE_OPTIONS, "nosniff".into()),
         (CONTENT_SECURITY_POLICY, "sandbox".into()),
     ];
@@ -302,7 +308,7 @@ fn download(
     Ok(response)
 }
 
-/// A body that reads as it is taken.
+/// A response body that reads the file as it is consumed.
 fn pieces(file: KeptFile, part: Range<u64>, patience: Patience, place: OwnedSemaphorePermit) -> Body {
     let begin = (Arc::new(file), part, patience, place);
     Body::from_stream(stream::try_unfold(begin, |(file, part, patience, place)| async move {
@@ -318,13 +324,13 @@ fn pieces(file: KeptFile, part: Range<u64>, patience: Patience, place: OwnedSema
     }))
 }
 
-/// What a `Range` header comes to.
+/// The result of parsing a `Range` header.
 #[derive(Debug, PartialEq, Eq)]
 enum Part {
-    /// It says nothing that is understood here: several ranges, other units.
+    /// The header is unsupported, such as multiple ranges or other units, so the whole file is sent.
     All,
     Some(Range<u64>),
-    /// What is asked for is not there.
+    /// The range is not satisfiable.
     None,
 }
 

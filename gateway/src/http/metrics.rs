@@ -1,17 +1,17 @@
-//! The one recorder of a process, and what is in it from the start.
+//! The process-wide metrics recorder, and the series registered at startup.
 
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 
-/// Bounds of everything measured in seconds: 50 µs to 10 s, where durable acks and syncs lie.
+/// Histogram buckets for all metrics in seconds: 50 µs to 10 s, the range of durable acks and syncs.
 const SECONDS_BUCKETS: [f64; 16] =
     [0.00005, 0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 10.0];
 /// How often samples are folded into their histograms.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Installs the recorder at the first call of a process; every node of it shares the recorder.
+/// Installs the recorder on the first call. All nodes in a process share it.
 pub(crate) fn install() -> PrometheusHandle {
     static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
     RECORDER.get_or_init(build).clone()
@@ -22,7 +22,7 @@ fn build() -> PrometheusHandle {
     let builder = PrometheusBuilder::new().set_buckets_for_metric(seconds, &SECONDS_BUCKETS);
     let recorder = builder.expect("the buckets are not empty").build_recorder();
     let handle = recorder.handle();
-    // Another recorder in this process keeps its place; this one then renders what nobody wrote into.
+    // If another recorder is already installed it stays, and this one renders an empty page.
     if metrics::set_global_recorder(recorder).is_err() {
         tracing::warn!("another metrics recorder is installed: /metrics stays empty");
     }
@@ -71,7 +71,7 @@ fn describe() {
     metrics::gauge!("skein_ready").set(0.0);
 }
 
-/// Folds samples until dropped; without it histograms grow.
+/// Periodically folds samples into histograms, until dropped. Without this, their memory use grows.
 pub(crate) async fn upkeep(handle: PrometheusHandle) {
     let mut turns = tokio::time::interval(UPKEEP_INTERVAL);
     loop {

@@ -1,9 +1,12 @@
-//! Health, metrics and status over HTTP, for probes, scrapers and people; every operation of the protocol, with JSON for its bodies; and the
-//! bytes of media.
-//! Loopback unless configured otherwise.
+//! The HTTP port: health checks, metrics, status, the JSON API and media transfers. It listens on loopback unless
+//! configured otherwise.
 //!
-//! What always holds: without a token nothing here tells a secret, and nothing is changed that strangers may not change over the client
-//! port; connections are bounded in number and in time, and who is silent or slow keeps out nobody, least of all a probe.
+//! Invariants:
+//!
+//! - Without a token, no secret is revealed, and nothing can be changed that an anonymous caller could not change on
+//!   the client port.
+//! - Connections are bounded in number and duration. Idle or slow clients cannot lock out others, least of all health
+//!   probes.
 
 use std::sync::Arc;
 
@@ -35,27 +38,27 @@ pub(crate) use unready::log_while_unready;
 
 use listener::{BoundedListener, Patience};
 
-/// What the pages are made from.
+/// The state shared by the HTTP handlers.
 #[derive(Clone)]
 pub(crate) struct Pages {
     pub readiness: Arc<Readiness>,
     pub metrics: PrometheusHandle,
-    /// Fresh figures for `/status`.
+    /// Produces the current data for `/status`.
     pub status: Arc<dyn Fn(StatusQuery) -> StatusPage + Send + Sync>,
     pub calls: Arc<Calls>,
     pub transfers: Arc<Transfers>,
 }
 
-/// What is asked of `/status`.
+/// The query parameters of `/status`.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct StatusQuery {
-    /// Whether to compute a digest of every shard's state, which walks all of it.
+    /// Whether to compute a digest of every shard's state, which requires a full scan.
     #[serde(default)]
     pub digest: bool,
 }
 
-/// Answers until `stop` is cancelled.
+/// Serves requests until `stop` is cancelled.
 pub(crate) async fn serve(listener: TcpListener, pages: Pages, stop: CancellationToken) {
     let app = Router::new()
         .route("/healthz", get(|| async { "ok\n" }))
@@ -84,7 +87,7 @@ async fn metrics_page(State(pages): State<Pages>) -> Response {
 }
 
 async fn status_page(State(pages): State<Pages>, Query(query): Query<StatusQuery>) -> Response {
-    // A digest takes seconds on a large node: not on a worker that serves connections.
+    // A digest takes seconds on a large node, so keep it off the workers that serve connections.
     match tokio::task::spawn_blocking(move || (pages.status)(query)).await {
         Ok(status) => Json(status).into_response(),
         Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),

@@ -1,5 +1,7 @@
-//! `/openapi.json`: the table of operations, the messages of `client.proto` and the codes of errors, as programs that make clients read them.
-//! Nothing is written here for any one of them.
+//! `/openapi.json`: an OpenAPI document for client generators.
+//!
+//! It is derived from the operation table, the messages in `client.proto` and the error codes. Nothing here is written
+//! for an individual operation.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -23,7 +25,7 @@ pub(super) async fn page() -> Response {
     ([(CONTENT_TYPE, "application/json")], PAGE.as_str()).into_response()
 }
 
-/// Beside those of the table: what is too large for HTTP, or for one answer.
+/// Errors possible in addition to those in the operation table: too large for HTTP, or for one response.
 const TOO_LARGE: [Code; 2] = [Code::TooLong, Code::TooMany];
 
 fn document() -> Json {
@@ -72,7 +74,7 @@ fn bots(operation: Operation) -> String {
     }
 }
 
-/// The codes that an operation refuses with, by their statuses.
+/// An operation's error codes, grouped by HTTP status.
 fn statuses(operation: Operation) -> BTreeMap<u16, Vec<&'static str>> {
     let mut statuses = BTreeMap::<_, Vec<_>>::new();
     let refuses = |code: &&Code| operation.may_refuse_with(**code) || TOO_LARGE.contains(code);

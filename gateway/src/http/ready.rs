@@ -10,16 +10,16 @@ use futures::future::BoxFuture;
 use serde::Serialize;
 use tokio::sync::Mutex;
 
-/// An answer this old is still good: a crowd of probes costs one commit.
+/// How long a result is cached, so that a burst of probes costs one commit.
 const FRESH: Duration = Duration::from_millis(500);
 
-/// Commits something on every shard: how long each took, or why not. Must end in bounded time.
+/// Commits an entry on every shard, and returns each one's latency or error. Must finish in bounded time.
 pub(crate) type Probes = Arc<dyn Fn() -> BoxFuture<'static, Vec<ShardProbe>> + Send + Sync>;
 
 /// Completes the sentence "waiting for ...", if anything is known to be missing. Asks no other process.
 pub(crate) type Waits = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
-/// What became of one shard's probe.
+/// The result of probing one shard.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct ShardProbe {
     pub shard: u16,
@@ -28,7 +28,7 @@ pub(crate) struct ShardProbe {
     pub took_ms: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// What is wrong with it though it commits.
+    /// Problems that do not stop it from committing.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub troubles: Vec<String>,
 }
@@ -92,7 +92,8 @@ impl Readiness {
         (self.waits.lock())()
     }
 
-    /// From now on the shards decide; `otherwise` says in a word what it means when one does not answer.
+    /// Starts deriving readiness from shard probes. `otherwise` is the state name reported when a shard does not
+    /// respond.
     pub async fn serve(&self, probes: Probes, otherwise: &'static str) {
         let mut last = self.last.lock().await;
         (last.probes, last.otherwise) = (Some(probes), otherwise);
@@ -100,13 +101,13 @@ impl Readiness {
         self.phase.store(SERVING, Ordering::Release);
     }
 
-    /// Never ready again.
+    /// Marks the node as permanently not ready.
     pub fn drain(&self) {
         self.phase.store(DRAINING, Ordering::Release);
         metrics::gauge!("skein_ready").set(0.0);
     }
 
-    /// The state now, or half a second ago.
+    /// The current state, up to half a second old.
     pub async fn report(&self) -> Arc<Report> {
         self.report_at(Instant::now()).await
     }
@@ -120,7 +121,7 @@ impl Readiness {
         }
     }
 
-    /// Holding the lock while asking makes all others wait for this one answer.
+    /// The lock is held while probing, so that concurrent callers share one result.
     async fn ask(&self, now: Instant) -> Arc<Report> {
         let mut last = self.last.lock().await;
         if let Some((asked, answer)) = &last.answer

@@ -1,4 +1,4 @@
-//! What `/status` says about a node.
+//! The contents of `/status`.
 
 use std::collections::BTreeMap;
 
@@ -11,26 +11,26 @@ use crate::config::RoleName;
 #[derive(Clone, Debug, Serialize)]
 #[serde(untagged)]
 pub(crate) enum StatusPage {
-    /// Of a process that stores and orders.
+    /// The status of a process with the core role.
     Node(Status),
-    /// Of a gateway alone.
+    /// The status of a standalone gateway.
     Gateway(GatewayStatus),
 }
 
-/// A gateway without a core in figures and plain words.
+/// The status of a standalone gateway.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct GatewayStatus {
-    /// Of the program.
+    /// The software version.
     pub version: &'static str,
-    /// What this process does.
+    /// The process's roles.
     pub roles: Vec<RoleName>,
     /// The client port.
     pub listen: String,
-    /// Whether the client port speaks TLS.
+    /// Whether the client port uses TLS.
     pub tls: bool,
     /// The core that is followed.
     pub core: Option<String>,
-    /// Why none is.
+    /// If no core is followed, the reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// Client connections.
@@ -41,38 +41,38 @@ pub(crate) struct GatewayStatus {
     pub memory: MemoryStatus,
 }
 
-/// A node in figures and plain words.
+/// The status of a node.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Status {
-    /// Of the program.
+    /// The software version.
     pub version: &'static str,
     /// The node.
     pub node: u64,
-    /// The cluster's history.
+    /// The cluster's history id.
     pub history: String,
-    /// Whether this is a node for development.
+    /// Whether this is a development node.
     pub dev: bool,
-    /// What an acknowledgement means.
+    /// The guarantee that an acknowledgement gives.
     pub durability: &'static str,
-    /// Where the data lies.
+    /// The data directory.
     pub data_dir: String,
     /// The client port.
     pub listen: String,
-    /// Whether the client port speaks TLS.
+    /// Whether the client port uses TLS.
     pub tls: bool,
-    /// What this process does.
+    /// The process's roles.
     pub roles: Vec<RoleName>,
     /// Client connections.
     pub connections: usize,
-    /// Gateways of their own that follow this node.
+    /// Number of standalone gateways that follow this node.
     pub gateways: usize,
     /// Seconds since the node began to serve.
     pub uptime_seconds: u64,
     /// Memory use against the budget.
     pub memory: MemoryStatus,
-    /// Bytes written to data files since the node started, by what they were for.
+    /// Bytes written to data files since the node started, by purpose.
     pub written_bytes: BTreeMap<&'static str, u64>,
-    /// Milliseconds by which the node's clock is ahead of the median of all nodes' clocks, if there are three.
+    /// Milliseconds by which the node's clock is ahead of the median of all nodes' clocks. Requires three nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock_off_ms: Option<i64>,
     /// Its shards.
@@ -114,7 +114,7 @@ pub(crate) struct ShardLine {
     troubles: Vec<String>,
 }
 
-/// What an acknowledgement means, in plain words.
+/// The guarantee that an acknowledgement gives, in plain words.
 pub(crate) const DURABILITY: &str = "every acknowledged message is fsynced";
 
 impl From<ShardStatus> for ShardLine {

@@ -1,4 +1,4 @@
-//! What is there at once travels together.
+//! Batching of stream items that are ready at the same time.
 
 use std::task::Poll;
 
@@ -7,7 +7,7 @@ use prost::Message;
 
 use super::BATCH_BYTES;
 
-/// Items that are ready, together, up to one more than [`BATCH_BYTES`] take. Nothing waits for company.
+/// Groups ready items into batches that exceed [`BATCH_BYTES`] by at most one item. Never waits for more items.
 pub(super) fn in_batches<T: Message>(
     items: impl Stream<Item = T> + Send + 'static,
 ) -> impl Stream<Item = Vec<T>> + Send {

@@ -1,4 +1,5 @@
-//! A gateway's way to one core: greeting, two streams of questions, and what the core tells.
+//! The gateway's end of the link to one core: a handshake, two request streams, and a stream of live updates from the
+//! core.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -34,66 +35,66 @@ use crate::session::{Gateway, Role};
 use crate::wire::convert as wire;
 use crate::wire::operation::Operation;
 
-// Connections that are resumed together are one message: some 18 bytes each, and a pass.
+// Connections that are resumed together must fit in one message. Each takes about 18 bytes plus a pass.
 const _: () = assert!(BATCH_BYTES + (2 * 18 + 2 + PASS_BYTES) * Resume::TOGETHER < MESSAGE_BYTES_MAX);
 
-/// What a core says of itself.
+/// A core's handshake response.
 #[derive(Clone, Debug)]
 pub(crate) struct Greeted {
-    /// Which node it is.
+    /// Its node id.
     pub(crate) node: NodeId,
-    /// Of which history.
+    /// Its history id.
     pub(crate) history: HistoryId,
-    /// Ascending.
+    /// Its shards, in ascending order.
     pub(crate) shards: Arc<[ShardId]>,
-    /// Whose tokens are good.
+    /// The keys that verify tokens.
     pub(crate) keys: PublicKeys,
-    /// Connections go on there without being announced.
+    /// Whether connections can resume there without resubscribing.
     pub(crate) resumes: bool,
 }
 
-/// A way to a core, which is followed or only sent messages.
+/// A link to a core, which is either followed or used only for sends.
 pub(crate) struct Line {
     node: NodeId,
     sends: Arc<Way>,
     reads: Arc<Way>,
-    /// One of the streams has ended.
+    /// Cancelled when one of the streams ends.
     broken: CancellationToken,
-    /// What it has said last.
+    /// The shard leaders that the core last reported.
     leads: Mutex<Option<Arc<Leads>>>,
-    /// Messages that it was handed because it leads their shard.
+    /// Counts messages sent to this core because it leads their shard.
     led: Counter,
-    /// Held, and with it the connection.
+    /// Keeps the connection open.
     _channel: Channel,
 }
 
-/// Who sends messages.
+/// The sender of a batch of messages.
 #[derive(Clone, Debug)]
 pub(crate) struct Sender {
     pub(crate) user: UserId,
     pub(crate) connection: ConnectionId,
-    /// His token, or the pass for it.
+    /// The user's token, or its pass.
     pub(crate) proof: Bytes,
 }
 
-/// What it tells, as long as this lives.
+/// The core's stream of live updates. It stays open until this is dropped.
 pub(crate) struct Live {
     told: Streaming<proto::Told>,
     crowds: Crowds,
-    /// Ends our half of the stream, by which the core knows that nobody listens.
+    /// Ends our half of the stream on drop, which tells the core that nobody is listening.
     _following: DropGuard,
 }
 
-/// Why it tells no more.
+/// The reason the live stream ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Over {
-    /// It stops, and answers what it was asked before.
+    /// The core is shutting down. It still answers earlier requests.
     Leaves,
-    /// It is gone, or says what no core says.
+    /// The core is gone, or violated the protocol.
     Broken(String),
 }
 
-/// Asks a core who it is.
+/// Connects to a core and performs the handshake.
 pub(crate) async fn greet(core: SocketAddr, tls: Option<&PeerTls>) -> Result<(Channel, Greeted), Status> {
     let channel = port::reach(core, tls).map_err(|error| Status::invalid_argument(error.to_string()))?;
     let asked = async {
@@ -123,7 +124,7 @@ impl Greeted {
 }
 
 impl Line {
-    /// Follows a core, which is told what `gateway`, whose clients connect at `listen`, has to do.
+    /// Follows a core and reports the load of `gateway` to it. `listen` is the gateway's client address.
     pub(crate) async fn follow(
         (channel, node): (&Channel, NodeId),
         gateway: Weak<Gateway>,
@@ -132,12 +133,12 @@ impl Line {
         Line::begin(channel, node, load::says(gateway, listen)).await
     }
 
-    /// To a core that is sent messages and followed by nobody here.
+    /// Opens a line for sends only, without following the core.
     pub(crate) async fn open(channel: &Channel, node: NodeId) -> Result<(Arc<Line>, Live), Status> {
         Line::begin(channel, node, stream::pending()).await
     }
 
-    /// First it knows where deliveries go, then it is asked.
+    /// Opens the live stream first, so that the core knows where to deliver before it receives any request.
     async fn begin(
         channel: &Channel,
         node: NodeId,
@@ -173,34 +174,35 @@ impl Line {
         self.node
     }
 
-    /// Who leads what, if the core has said so.
+    /// The shard leaders, if the core has reported them.
     pub(crate) fn leads(&self) -> Option<Arc<Leads>> {
         self.leads.lock().clone()
     }
 
-    /// Whether messages are taken.
+    /// Whether the line accepts sends.
     pub(crate) fn is_open(&self) -> bool {
         self.sends.is_open()
     }
 
-    /// So many messages are for shards that the core leads.
+    /// Counts messages sent to shards that this core leads.
     pub(crate) fn count_led(&self, messages: u64) {
         self.led.increment(messages);
     }
 
-    /// Asks nothing more; what was asked is answered.
+    /// Stops sending requests. Those already sent are still answered.
     pub(crate) fn finish(&self) {
         self.sends.finish();
         self.reads.finish();
     }
 
-    /// Gives up what was asked.
+    /// Abandons the requests in flight.
     pub(crate) fn close(&self) {
         self.sends.close();
         self.reads.close();
     }
 
-    /// Has an operation answered, by a core that is shown what proves the asker. For a token it has a pass.
+    /// Sends an operation to the core with the caller's credential. If that is a token, the core returns a pass to
+    /// replace it.
     pub(crate) async fn ask(
         &self,
         caller: Caller,
@@ -218,7 +220,7 @@ impl Line {
             connection: caller.connection.0,
             proof: asker.map(Connection::proof).unwrap_or_default(),
         };
-        // Receipts are small and many, and are not to wait for histories.
+        // Receipts are small and frequent, and must not queue behind history reads.
         let way = match operation {
             Operation::Delivered | Operation::Read => &self.sends,
             _ => &self.reads,
@@ -246,7 +248,8 @@ impl Line {
         self.sends.ask(question::What::Send(send), Box::new(reply));
     }
 
-    /// Announces a connection on many shards; `None`: that was refused, as it is by a core of an older version, or not answered.
+    /// Subscribes a connection to many shards. Returns `None` if the request was unanswered or refused, as it is by
+    /// older cores.
     pub(crate) async fn announce_to_all(
         &self,
         connection: ConnectionId,
@@ -262,7 +265,7 @@ impl Line {
         }
     }
 
-    /// Announces a connection; `None`: the replica is behind.
+    /// Subscribes a connection to one shard. Returns `None` if the replica is behind.
     pub(crate) async fn announce(
         &self,
         shard: ShardId,
@@ -285,7 +288,8 @@ impl Line {
         })
     }
 
-    /// Has connections of `gateway` go on where everything was `passed` on to them; what the core tells says when they have arrived.
+    /// Resumes connections of `gateway` from the delivery watermarks in `passed`. The live stream reports when they
+    /// have been resumed.
     pub(crate) fn resume(&self, gateway: &Gateway, connections: Vec<(ConnectionId, UserId)>, passed: &mut Passed) {
         let positions = convert::positions(passed.positions());
         let parts = connections.chunks(Resume::TOGETHER);
@@ -297,23 +301,23 @@ impl Line {
         passed.begin(count, connections);
     }
 
-    /// A device is connected.
+    /// Reports a connected device.
     pub(crate) fn here(&self, user: UserId, device: &Device, proof: Bytes) {
         let device = Some(wire::device(device));
         self.reads.tell(question::What::Here(proto::Here { user: user.0, device, proof }));
     }
 
-    /// Nothing is delivered to a connection any more.
+    /// Stops deliveries to a connection.
     pub(crate) fn detach(&self, connection: ConnectionId, user: UserId) {
         self.reads.tell(question::What::Detach(proto::Detach { connection: connection.0, user: user.0 }));
     }
 
-    /// A connection that has sent is closed.
+    /// Releases the state of a closed connection that has sent messages.
     pub(crate) fn forget(&self, connection: ConnectionId) {
         self.sends.tell(question::What::Forget(connection.0));
     }
 
-    /// Gives the gateway what the core tells, until it tells no more, and notes how far that was.
+    /// Passes the core's live updates to the gateway until the stream ends, and advances the watermarks in `passed`.
     pub(crate) async fn listen(&self, mut live: Live, gateway: &Weak<Gateway>, passed: &mut Passed) -> Over {
         loop {
             let news = match self.news(&mut live).await {
@@ -331,7 +335,7 @@ impl Line {
         }
     }
 
-    /// Waits until a core that nobody here follows takes no more messages.
+    /// Waits until a core that is not being followed stops accepting sends.
     pub(crate) async fn last(&self, live: &mut Live) -> Over {
         loop {
             match self.news(live).await {
@@ -356,7 +360,7 @@ impl Line {
         }
     }
 
-    /// Gives one piece of news on; `false`: the core leaves.
+    /// Handles one live update. Returns `false` if the core is shutting down.
     fn take(
         &self,
         news: proto::News,
@@ -392,7 +396,7 @@ impl Line {
             Some(news::What::Hint(hint)) => {
                 let operation = u16::try_from(hint.operation).ok().and_then(Operation::from_number);
                 let connections = convert::connections(hint.connections);
-                // One that is not known is of a newer core.
+                // An unknown operation comes from a newer core and is ignored.
                 operation.into_iter().for_each(|known| gateway.push_hint(known, &hint.body, &connections));
             }
             Some(news::What::Close(close)) => {
@@ -400,13 +404,14 @@ impl Line {
                 gateway.close(&convert::connections(close.connections), &why);
             }
             Some(news::What::Leaving(_)) => return Ok(false),
-            // Of a newer core.
+            // An update type from a newer core.
             None => {}
         }
         Ok(true)
     }
 
-    /// Connections that were closed on their way here were taken back before they had arrived.
+    /// Detaches connections that closed while being resumed. Their first detach came before the resume had taken
+    /// effect.
     fn detach_closed(&self, resumed: Vec<(ConnectionId, UserId)>, gateway: &Gateway) {
         let closed = resumed.into_iter().filter(|(connection, _)| !gateway.has(*connection));
         closed.for_each(|(connection, user)| self.detach(connection, user));
@@ -430,7 +435,7 @@ fn another_answer() -> Fault {
     Fault::new(Code::Internal, "a core gave the answer to another question")
 }
 
-/// A client that is connected.
+/// Returns a connected gRPC client.
 async fn client(channel: &Channel) -> Result<Grpc<Channel>, Status> {
     let mut grpc = Grpc::new(channel.clone())
         .max_decoding_message_size(MESSAGE_BYTES_MAX)

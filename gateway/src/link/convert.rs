@@ -1,4 +1,5 @@
-//! Between the link's messages and the types of the parts. Nothing generated goes further than this folder.
+//! Conversions between the link's protobuf messages and internal types. The generated types do not leave this
+//! directory.
 
 use std::ops::Range;
 
@@ -16,11 +17,10 @@ pub(super) use crate::wire::convert::fault;
 use crate::wire::row::Row;
 use crate::wire::{convert, proto as client};
 
-/// A piece of an answer ends soon after this many bytes. What it takes in memory is small enough then to be used again from one piece to the
-/// next.
+/// Target size of one piece of a response. Small enough for its memory to be reused from one piece to the next.
 const PIECE_BYTES: usize = 32 << 10;
 
-/// A message says something that neither end of a link ever says.
+/// A link message with contents that a correct peer never sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Malformed(pub(super) &'static str);
 
@@ -38,32 +38,32 @@ fn kind(number: u32) -> Read<RecordKind> {
     u8::try_from(number).map(RecordKind).map_err(|_| Malformed("kind"))
 }
 
-/// A shard's number.
+/// Decodes a shard number.
 pub(super) fn shard(number: u32) -> Read<ShardId> {
     u16::try_from(number).map(ShardId).map_err(|_| Malformed("shard"))
 }
 
-/// An entry of a shard.
+/// Encodes a shard's log position.
 pub(super) fn position(shard: ShardId, index: LogIndex) -> proto::Position {
     proto::Position { shard: u32::from(shard.0), index: index.0 }
 }
 
-/// The same, read.
+/// Decodes a shard's log position.
 pub(super) fn entry(position: proto::Position) -> Read<(ShardId, LogIndex)> {
     Ok((shard(position.shard)?, LogIndex(position.index)))
 }
 
-/// Entries of some shards.
+/// Encodes the log positions of several shards.
 pub(super) fn positions(entries: impl IntoIterator<Item = (ShardId, LogIndex)>) -> Vec<proto::Position> {
     entries.into_iter().map(|(shard, index)| position(shard, index)).collect()
 }
 
-/// The same, read.
+/// Decodes the log positions of several shards.
 pub(super) fn entries(positions: Vec<proto::Position>) -> Read<Vec<(ShardId, LogIndex)>> {
     positions.into_iter().map(entry).collect()
 }
 
-/// Connections that go on at another core, each with a pass.
+/// Encodes a request to resume connections at another core, each with its pass.
 pub(super) fn resume(
     connections: &[(ConnectionId, UserId)],
     passes: Vec<Bytes>,
@@ -77,10 +77,10 @@ pub(super) fn resume(
     }
 }
 
-/// What [`resumed`] reads: what of each shard they have, and who they are.
+/// The result of [`resumed`]: the position reached in each shard, and the connections with their users.
 pub(super) type Resumed = (Vec<(ShardId, LogIndex)>, Vec<(ConnectionId, UserId)>);
 
-/// The same, read.
+/// Decodes a request to resume connections.
 pub(super) fn resumed(resume: proto::Resume) -> Read<Resumed> {
     if resume.connections.len() != resume.users.len() {
         return Err(Malformed("connections that resume"));
@@ -89,7 +89,7 @@ pub(super) fn resumed(resume: proto::Resume) -> Read<Resumed> {
     Ok((entries(resume.positions)?, connections.collect()))
 }
 
-/// What is sent.
+/// Encodes an outgoing message.
 pub(super) fn message(message: Outgoing) -> proto::Message {
     let Outgoing { conversation, client_msg_id, kind, body, epoch, n } = message;
     proto::Message {
@@ -102,7 +102,7 @@ pub(super) fn message(message: Outgoing) -> proto::Message {
     }
 }
 
-/// The same, read.
+/// Decodes an outgoing message.
 pub(super) fn outgoing(message: proto::Message) -> Read<Outgoing> {
     Ok(Outgoing {
         conversation: conversation_id(&message.conversation)?,
@@ -114,7 +114,7 @@ pub(super) fn outgoing(message: proto::Message) -> Read<Outgoing> {
     })
 }
 
-/// What became of messages.
+/// Encodes send outcomes.
 pub(super) fn sent(outcomes: &[SendOutcome]) -> client::SendReply {
     let mut reply = client::SendReply::default();
     for (position, outcome) in (0..).zip(outcomes) {
@@ -131,7 +131,7 @@ pub(super) fn sent(outcomes: &[SendOutcome]) -> client::SendReply {
     reply
 }
 
-/// The same, read: one outcome for each of so many messages.
+/// Decodes send outcomes. There must be one for each of `messages` messages.
 pub(super) fn outcomes(reply: client::SendReply, messages: usize) -> Read<Vec<SendOutcome>> {
     let columns = [reply.seq_ids.len(), reply.server_msg_ids.len(), reply.server_times_ms.len()];
     if columns != [messages; 3] {
@@ -157,7 +157,7 @@ pub(super) fn outcomes(reply: client::SendReply, messages: usize) -> Read<Vec<Se
     if outcomes.iter().all(is_answered) { Ok(outcomes) } else { Err(Malformed("outcomes")) }
 }
 
-/// The answer to an announcement, in pieces.
+/// Encodes a subscription response, in pieces.
 pub(super) fn attached(missed: Missed) -> Vec<proto::Attached> {
     let as_of = missed.as_of.0;
     let piece = || proto::Attached { as_of, more: true, ..proto::Attached::default() };
@@ -183,7 +183,7 @@ pub(super) fn attached(missed: Missed) -> Vec<proto::Attached> {
     pieces
 }
 
-/// The same, read and put together.
+/// Decodes a reassembled subscription response.
 pub(super) fn missed(attached: proto::Attached) -> Read<Missed> {
     let row = |bytes| Row::read(bytes).ok_or(Malformed("row"));
     Ok(Missed {
@@ -210,7 +210,7 @@ fn stored(record: Record) -> proto::Stored {
     }
 }
 
-/// A record as far as clients are told of it: where it lies in the log is the core's affair.
+/// Decodes the client-visible fields of a record. Its location in the log stays with the core.
 fn record(stored: proto::Stored) -> Read<Record> {
     let head = RecordHead {
         conversation: conversation_id(&stored.conversation)?,
@@ -229,7 +229,7 @@ fn record(stored: proto::Stored) -> Read<Record> {
     Ok(Record { head, body: stored.body })
 }
 
-/// Cursors to tell, each with its range of `connections`.
+/// Encodes receipts. Each has a range into `connections` that lists its recipients.
 pub(super) fn receipts(moved: &[(CursorMoved, Range<u32>)], connections: &[ConnectionId]) -> proto::Receipts {
     let one = |(moved, to): &(CursorMoved, Range<u32>)| proto::Moved {
         conversation: convert::id_bytes(moved.conversation.0),
@@ -242,10 +242,10 @@ pub(super) fn receipts(moved: &[(CursorMoved, Range<u32>)], connections: &[Conne
     proto::Receipts { moved: moved.iter().map(one).collect() }
 }
 
-/// What [`moved`] reads.
+/// The result of [`moved`].
 pub(super) type Moved = (Vec<(CursorMoved, Range<u32>)>, Vec<ConnectionId>);
 
-/// The same, read.
+/// Decodes receipts.
 pub(super) fn moved(receipts: proto::Receipts) -> Read<Moved> {
     let (mut all, mut connections) = (Vec::with_capacity(receipts.moved.len()), Vec::new());
     for moved in receipts.moved {
@@ -256,7 +256,7 @@ pub(super) fn moved(receipts: proto::Receipts) -> Read<Moved> {
             user: UserId(moved.user),
             delivered: SeqId(moved.delivered),
             read: SeqId(moved.read),
-            // Clients are told of records, not of how many count.
+            // Receipts sent to clients carry seq_ids, not ordinals.
             read_ordinal: Ordinal(0),
             kept: moved.kept.map(convert::kept_of),
         };
@@ -265,17 +265,17 @@ pub(super) fn moved(receipts: proto::Receipts) -> Read<Moved> {
     Ok((all, connections))
 }
 
-/// Connections that a message names.
+/// Decodes a list of connection ids.
 pub(super) fn connections(ids: Vec<u64>) -> Vec<ConnectionId> {
     ids.into_iter().map(ConnectionId).collect()
 }
 
-/// The public keys of a list, 32 bytes each.
+/// Decodes a list of 32-byte public keys.
 pub(super) fn keys(keys: &[Bytes]) -> Read<Vec<[u8; 32]>> {
     keys.iter().map(|key| <[u8; 32]>::try_from(&key[..]).map_err(|_| Malformed("key"))).collect()
 }
 
-/// The history of a greeting.
+/// Decodes the history id in a handshake.
 pub(super) fn history(bytes: &[u8]) -> Read<logstore::id::HistoryId> {
     id16(bytes, "history").map(logstore::id::HistoryId)
 }

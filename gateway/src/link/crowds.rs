@@ -1,8 +1,11 @@
-//! Whom the records of large groups reach on a gateway: ten thousand connections are named once, and from then on who has come and who is
-//! gone. Both ends of a stream keep the lists.
+//! Delta encoding of large groups' subscriber lists ("crowds") on the link. A list of ten thousand connections is sent
+//! once, and after that only additions and removals. Both ends of the stream keep a copy.
 //!
-//! What always holds: whom one end leaves out of an entry the other names, in the same order; crowds are told in the order of entries, and an
-//! entry that is not told after all begins everything anew; what is known of crowds is bounded.
+//! Invariants:
+//!
+//! - The gateway restores exactly the recipients that the core left out of an entry, in the same order.
+//! - Deltas are sent in entry order. If an entry is dropped, both ends start over with empty lists.
+//! - The stored lists are bounded.
 
 use std::mem::take;
 use std::ops::Range;
@@ -15,26 +18,26 @@ use logstore::id::ConnectionId;
 use super::convert::{self, Malformed};
 use super::proto::{self, Entry};
 
-/// Connections of all crowds of a stream, 8 bytes each. With more everything begins anew.
+/// Maximum total number of connections in a stream's lists, at 8 bytes each. Beyond this, both ends start over.
 const KNOWN_MAX: usize = 1 << 20;
 
 /// The core's end.
 #[derive(Default)]
 pub(super) struct ToldCrowds {
-    /// By conversation: who heard its last record.
+    /// The recipients of each conversation's last record.
     known: HashMap<[u64; 2], Arc<Crowd>>,
-    /// All together.
+    /// Total size of the lists.
     connections: usize,
     begins_anew: bool,
 }
 
 impl ToldCrowds {
-    /// Everything is to be named again: an entry that names somebody was not told.
+    /// Starts over with empty lists, because an entry that carried a delta was dropped.
     pub(super) fn begin_anew(&mut self) {
         *self = ToldCrowds { begins_anew: true, ..ToldCrowds::default() };
     }
 
-    /// Says in an entry who hears those of its records that are for crowds.
+    /// Adds the subscriber list deltas for an entry's large-group records.
     pub(super) fn tell(&mut self, entry: &mut Entry, crowds: &[(Range<u32>, Arc<Crowd>)]) {
         if crowds.is_empty() {
             return;
@@ -51,7 +54,7 @@ impl ToldCrowds {
         entry.crowds_anew = take(&mut self.begins_anew);
     }
 
-    /// Who has come and gone since the record before.
+    /// Stores a conversation's list, and returns the connections added and removed since its previous record.
     fn keep(&mut self, conversation: [u64; 2], crowd: &Arc<Crowd>) -> (Vec<ConnectionId>, Vec<ConnectionId>) {
         let before = self.known.insert(conversation, Arc::clone(crowd)).unwrap_or_default();
         self.connections = self.connections + crowd.connections().len() - before.connections().len();
@@ -66,12 +69,12 @@ fn numbers(connections: Vec<ConnectionId>) -> Vec<u64> {
 /// The gateway's end.
 #[derive(Default)]
 pub(super) struct Crowds {
-    /// By conversation: who heard its last record.
+    /// The recipients of each conversation's last record.
     known: HashMap<[u64; 2], Arc<Crowd>>,
 }
 
 impl Crowds {
-    /// Names all who hear a record of an entry, as if there were no crowds.
+    /// Expands an entry's deltas into explicit recipients for each record.
     pub(super) fn put_back(&mut self, entry: &mut Entry) -> Result<(), Malformed> {
         if entry.crowds_anew {
             *self = Crowds::default();
@@ -99,7 +102,7 @@ impl Crowds {
     }
 }
 
-/// A crowd to which some have come who were not there, and from which some have gone who were.
+/// Applies a delta. Added connections must be new to the list, and removed ones must be in it.
 fn after(crowd: &Arc<Crowd>, came: Vec<ConnectionId>, gone: Vec<ConnectionId>) -> Result<Arc<Crowd>, Malformed> {
     let changes = came.iter().map(|came| (*came, true)).chain(gone.iter().map(|gone| (*gone, false)));
     let next = crowd.after(changes.collect());

@@ -1,5 +1,5 @@
-//! An entry's records on their way to a gateway: columns, so that a busy shard costs a few allocations an entry and none a record.
-//! The bytes are drawn in `proto/core.proto`.
+//! Encoding of an entry's records for a gateway. It is columnar, so a busy shard costs a few allocations per entry and
+//! none per record. `proto/core.proto` shows the layout.
 
 use logstore::id::{ConnectionId, ConversationId, LogIndex, SeqId, ShardId};
 
@@ -8,7 +8,7 @@ use super::proto;
 use crate::connection::feed::Spot;
 use crate::session::deliver::Encoded;
 
-/// An entry that has arrived.
+/// A decoded entry.
 #[derive(Debug)]
 pub(super) struct Arrived {
     pub(super) shard: ShardId,
@@ -18,7 +18,7 @@ pub(super) struct Arrived {
     pairs: Vec<(ConnectionId, u32)>,
 }
 
-/// Writes an entry.
+/// Encodes an entry.
 pub(super) fn write(shard: ShardId, index: LogIndex, of: Encoded<'_>) -> proto::Entry {
     let halves = |spot: &Spot| [(spot.conversation.0 >> 64) as u64, spot.conversation.0 as u64];
     proto::Entry {
@@ -36,7 +36,7 @@ pub(super) fn write(shard: ShardId, index: LogIndex, of: Encoded<'_>) -> proto::
     }
 }
 
-/// Reads an entry; whatever it says afterwards points into it.
+/// Decodes and validates an entry. All offsets and indexes in the result are in bounds.
 pub(super) fn read(entry: proto::Entry) -> Result<Arrived, Malformed> {
     let records = entry.seqs.len();
     let columns = [entry.conversations.len() / 2, entry.origins.len(), entry.lengths.len()];
@@ -61,7 +61,7 @@ pub(super) fn read(entry: proto::Entry) -> Result<Arrived, Malformed> {
     })
 }
 
-/// The records lie one after the other and fill the bytes.
+/// Locates the records, which must be contiguous and fill the buffer exactly.
 fn spots(entry: &proto::Entry) -> Result<Vec<Spot>, Malformed> {
     let (mut spots, mut end) = (Vec::with_capacity(entry.seqs.len()), 0u32);
     for (at, &length) in entry.lengths.iter().enumerate() {
@@ -84,7 +84,7 @@ fn spots(entry: &proto::Entry) -> Result<Vec<Spot>, Malformed> {
 }
 
 impl Arrived {
-    /// As the gateway gives it on.
+    /// The entry in the form that the gateway delivers.
     pub(super) fn encoded(&self) -> Encoded<'_> {
         Encoded { bytes: &self.bytes, spots: &self.spots, pairs: &self.pairs }
     }

@@ -1,7 +1,10 @@
-//! What a gateway is to be told of the tails: the core's side, a queue that never makes a shard wait.
+//! The core's queue of live updates for one gateway. It never blocks a shard.
 //!
-//! What always holds: entries of a shard leave in their order; the queue is bounded in bytes; when it is full everything in it is
-//! dropped and each shard that lost something is reset, so that the gateway's connections read it from the log.
+//! Invariants:
+//!
+//! - A shard's entries are sent in order.
+//! - The queue is bounded in bytes. When it overflows, its deliveries are dropped and each affected shard is reset, so
+//!   that the gateway's connections read them from the log.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -24,23 +27,23 @@ use super::{BATCH_BYTES, convert, entry};
 use crate::session::deliver::Scratch;
 use crate::wire::convert as wire;
 
-/// What a gateway may be behind: a second of a busy node.
+/// Maximum backlog per gateway: about a second of a busy node's output.
 const QUEUE_BYTES_MAX: usize = 32 << 20;
 
 /// A gateway that follows this core.
 pub(super) struct Followed {
     id: GatewayId,
     shards: Arc<[ShardId]>,
-    /// One a shard: its deliveries come one at a time.
+    /// One per shard, since a shard's deliveries arrive one at a time.
     scratch: Box<[Mutex<Scratch>]>,
     queue: Mutex<Queue>,
     fresh: Notify,
     is_over: AtomicBool,
-    /// It says what it is. One that only sends here says nothing.
+    /// Whether the gateway has reported its status. One that only sends to this core never does.
     speaks: AtomicBool,
-    /// It keeps crowds: they need not be named again.
+    /// Whether the gateway keeps large groups' subscriber lists, so that deltas suffice.
     knows_crowds: AtomicBool,
-    /// Connections that have sent: what the shards know of their pipelines is forgotten with them.
+    /// Connections that have sent messages. The shards' pipeline state for them is released when they close.
     pub(super) senders: Mutex<HashSet<ConnectionId>>,
 }
 
@@ -49,7 +52,7 @@ struct Queue {
     news: VecDeque<proto::News>,
     bytes: usize,
     crowds: ToldCrowds,
-    /// By shard, the last entry whose receipts may be among the news: they do not say so themselves.
+    /// Per shard, the last entry whose receipts may be in the queue. Receipt messages do not carry that index.
     receipts_upto: BTreeMap<u32, u64>,
 }
 
@@ -68,43 +71,44 @@ impl Followed {
         }
     }
 
-    /// As the tails know it.
+    /// The gateway's id in the tails.
     pub(super) fn id(&self) -> GatewayId {
         self.id
     }
 
-    /// Nobody listens any more.
+    /// Marks the gateway as disconnected.
     pub(super) fn end(&self) {
         self.is_over.store(true, Ordering::SeqCst);
     }
 
-    /// Whether nobody listens any more: what was announced meanwhile is to be taken back.
+    /// Whether the gateway has disconnected. Subscriptions made since then must be undone.
     pub(super) fn is_over(&self) -> bool {
         self.is_over.load(Ordering::SeqCst)
     }
 
-    /// It has said what it is, and whether it keeps crowds.
+    /// Notes that the gateway has reported its status, and whether it supports subscriber list deltas.
     pub(super) fn speak(&self, knows_crowds: bool) {
         self.knows_crowds.store(knows_crowds, Ordering::SeqCst);
         self.speaks.store(true, Ordering::SeqCst);
     }
 
-    /// Whether it has.
+    /// Whether the gateway has reported its status.
     pub(super) fn speaks(&self) -> bool {
         self.speaks.load(Ordering::SeqCst)
     }
 
-    /// The gateway is to go to another core.
+    /// Tells the gateway to move to another core.
     pub(super) fn leave(&self) {
         self.push(news::What::Leaving(true));
     }
 
-    /// Connections that had everything of a shard up to some entry have it up to this one, or know that they have not.
+    /// Reports that resumed connections now have a shard's entries up to `index`, or have been told that they missed
+    /// some.
     pub(super) fn resumed(&self, shard: ShardId, index: LogIndex) {
         self.push(news::What::Resumed(convert::position(shard, index)));
     }
 
-    /// What leaves, as it comes.
+    /// The outgoing stream of updates.
     pub(super) fn told(self: Arc<Followed>, mentions: Mentions) -> impl Stream<Item = proto::Told> + Send + 'static {
         stream::unfold((self, mentions), async |(followed, mut mentions)| {
             Some((followed.next(&mut mentions).await, (followed, mentions)))
@@ -113,7 +117,7 @@ impl Followed {
 
     async fn next(&self, mentions: &mut Mentions) -> proto::Told {
         loop {
-            // What is mentioned was handed out before, so it is ahead in the queue.
+            // Entries up to these positions were dispatched earlier, so they are already ahead in the queue.
             mentions.due().into_iter().for_each(|what| self.push(what));
             let news = self.queue.lock().take();
             if !news.is_empty() {
@@ -174,7 +178,7 @@ impl TailSink for Followed {
 }
 
 impl Queue {
-    /// The crowds that hear some of an entry's records are told in the order in which entries leave.
+    /// Queues an entry. Subscriber list deltas are computed here, so that they are in queue order.
     fn push_entry(&mut self, mut entry: proto::Entry, crowds: &[(Range<u32>, Arc<Crowd>)]) {
         self.crowds.tell(&mut entry, crowds);
         self.push(proto::News { what: Some(news::What::Entry(entry)) });
@@ -193,7 +197,7 @@ impl Queue {
         }
     }
 
-    /// Drops entries and receipts; what remains is little.
+    /// Drops the queued entries and receipts and queues resets instead. Little remains.
     fn lose(&mut self) {
         tracing::warn!(bytes = self.bytes, "a gateway reads too slowly: its connections announce anew");
         let mut floors = std::mem::take(&mut self.receipts_upto);

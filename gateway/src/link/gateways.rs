@@ -1,7 +1,10 @@
-//! The gateways of a core: takes their streams, hands over what they ask, in their order, and answers.
+//! The core's server for standalone gateways. Accepts their streams, dispatches their requests in order, and responds.
 //!
-//! What always holds: what one connection sends is with its shards before anything after it is looked at; a gateway that is gone
-//! leaves nothing behind; a core that leaves tells its gateways first, and answers what they have asked.
+//! Invariants:
+//!
+//! - A connection's send reaches its shards before any later request is processed.
+//! - A disconnected gateway leaves no state behind.
+//! - A core that shuts down notifies its gateways first, and answers their outstanding requests.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -36,16 +39,16 @@ use super::{HELLO, LINK_KEY, LIVE, MESSAGE_BYTES_MAX, READS, SENDS, load, port, 
 use crate::core::{Core, LocalCore};
 use crate::wire::convert;
 
-/// Questions of one stream that are being answered: as many sends as a busy node has on their way to its journal.
+/// Maximum number of requests in progress per stream: as many sends as a busy node has in flight to its journal.
 const ANSWERING_MAX: usize = 4096;
-/// Announcements of one gateway that are being read: each answer may have some MiB.
+/// Maximum number of one gateway's subscriptions being read at once. Each response may be several MiB.
 const ATTACHING_MAX: usize = 16;
-/// How often a core that leaves looks whether all have gone.
+/// Interval at which a stopping core checks whether all gateways have left.
 const LOOK: Duration = Duration::from_millis(10);
 /// How long stopping waits for connections to close.
 const STOP_LIMIT: Duration = Duration::from_secs(1);
 
-/// Takes gateways, as long as it lives or until it is stopped.
+/// Accepts gateways until it is stopped or dropped.
 pub(crate) struct Gateways {
     served: Arc<Served>,
     address: Option<SocketAddr>,
@@ -53,7 +56,7 @@ pub(crate) struct Gateways {
     task: JoinHandle<()>,
 }
 
-/// What all streams share.
+/// State shared by all streams.
 pub(super) struct Served {
     pub(super) core: Arc<LocalCore>,
     node: NodeId,
@@ -63,7 +66,7 @@ pub(super) struct Served {
 }
 
 impl Gateways {
-    /// From now on.
+    /// Starts accepting gateways on `listener`.
     pub(crate) fn serve(listener: TcpListener, tls: Option<PeerTls>, core: Arc<LocalCore>, node: NodeId) -> Gateways {
         let ((stop, stopping), address) = (watch::channel(false), listener.local_addr().ok());
         let served = Arc::new(Served {
@@ -82,17 +85,17 @@ impl Gateways {
         Gateways { served, address, stop, task }
     }
 
-    /// Where they connect.
+    /// The address that gateways connect to.
     pub(crate) fn address(&self) -> Option<SocketAddr> {
         self.address
     }
 
-    /// How many follow this core; others only send here.
+    /// Number of gateways that follow this core. Excludes those that only send to it.
     pub(crate) fn count(&self) -> usize {
         self.served.links.lock().values().filter(|followed| followed.speaks()).count()
     }
 
-    /// Tells every gateway to go to another core, and answers what they have asked; then it ends, at the latest after `limit`.
+    /// Tells every gateway to move to another core, answers outstanding requests for at most `limit`, and then stops.
     pub(crate) async fn drain(&self, limit: Duration) {
         self.served.is_leaving.store(true, Ordering::SeqCst);
         self.served.links.lock().values().for_each(|followed| followed.leave());
@@ -115,7 +118,7 @@ impl Drop for Gateways {
     }
 }
 
-/// Counts a question that is being answered, until its answer has left.
+/// Counts a request as in progress until its response has been sent.
 pub(super) struct Answering(Arc<Served>);
 
 impl Answering {
@@ -131,7 +134,7 @@ impl Drop for Answering {
     }
 }
 
-/// The service.
+/// The gRPC service.
 #[derive(Clone)]
 struct Called {
     served: Arc<Served>,
@@ -181,7 +184,8 @@ impl UnaryService<proto::Greeting> for Greets {
 
     fn call(&mut self, greeting: Request<proto::Greeting>) -> Self::Future {
         if !greeting.get_ref().proves {
-            // Its clients wait, instead of being told that their tokens are bad.
+            // Reject an older gateway here, so that its clients wait instead of being told that their tokens are
+            // invalid.
             return future::ready(Err(Status::failed_precondition("cores here take gateways of a newer version")));
         }
         let served = &self.0.served;
@@ -216,7 +220,7 @@ impl StreamingService<proto::Follow> for Follows {
             let until = load::hear(Arc::downgrade(&core), following.followed.clone(), from, request.into_inner());
             let mentions = Mentions::new(core);
             let told = following.followed.clone().told(mentions).map(move |told| {
-                // As long as somebody listens.
+                // Keeps the registration alive as long as the stream.
                 let _ = &following;
                 Ok(told)
             });
@@ -225,7 +229,7 @@ impl StreamingService<proto::Follow> for Follows {
     }
 }
 
-/// A gateway's place among those that follow; when its stream ends, nothing of it stays.
+/// A gateway's registration as a follower. Dropping it, when the stream ends, removes all of the gateway's state.
 struct Following {
     served: Arc<Served>,
     link: u64,
@@ -249,7 +253,7 @@ impl Drop for Following {
     fn drop(&mut self) {
         let Following { served, link, followed } = self;
         tracing::info!(link, "a gateway follows this core no more");
-        // First: whoever announces from now on takes it back himself.
+        // Must come first: any subscription that completes from now on undoes itself.
         followed.end();
         served.links.lock().remove(link);
         let (tails, gateway) = (served.core.tails.clone(), followed.id());
@@ -282,11 +286,12 @@ impl StreamingService<proto::Questions> for Questioned {
     }
 }
 
-/// Each question is handed over before the next one is looked at; answers leave when they are there.
+/// Dispatches each request before reading the next. Responses are sent as they become ready.
 fn answers(asking: Asking, questions: Streaming<proto::Questions>) -> impl Stream<Item = proto::Answer> + Send {
     let questions =
         questions.scan((), |(), batch| future::ready(batch.ok().map(|batch| stream::iter(batch.questions))));
-    // Thousands may come in one batch: the connection, and with it every other stream, would wait until all are handed over.
+    // A batch may hold thousands of requests. Without yielding, the connection and all its other streams would wait
+    // until all were dispatched.
     let questions = questions.flatten().then(async |question| {
         tokio::task::coop::consume_budget().await;
         question
@@ -299,7 +304,7 @@ fn answers(asking: Asking, questions: Streaming<proto::Questions>) -> impl Strea
         future::ready(begun.ok())
     });
     answers.buffer_unordered(ANSWERING_MAX).flat_map(|Answered { answers, room }| {
-        // The room is held until the last one has left.
+        // The permits are held until the last piece has been sent.
         stream::iter(answers.into_iter().inspect(move |_| {
             let _ = &room;
         }))
@@ -315,7 +320,7 @@ async fn stopped(mut stopping: watch::Receiver<bool>) {
     let _ = stopping.wait_for(|stop| *stop).await;
 }
 
-/// A refusal as an answer.
+/// Encodes a refusal as a response.
 pub(super) fn refused(fault: &Fault) -> proto::answer::What {
     proto::answer::What::Refused(convert::error(fault))
 }

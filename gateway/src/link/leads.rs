@@ -1,4 +1,5 @@
-//! Who leads the shard of each conversation, as a core says it: ranges of buckets. It is a hint, for whoever does not lead carries messages on.
+//! The leader of each bucket range, as reported by a core. It is only a hint, because a core that is not the leader
+//! forwards messages.
 
 use logstore::id::{Bucket, ConversationId, NodeId};
 
@@ -8,20 +9,20 @@ use super::proto;
 /// Ranges that cover all buckets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Leads {
-    /// Ascending from 0.
+    /// The first bucket of each range, ascending from 0.
     begins: Vec<u16>,
-    /// As many.
+    /// The leader of each range.
     nodes: Vec<Option<NodeId>>,
 }
 
-/// What a core says.
+/// Encodes the leaders.
 pub(super) fn write(begins: impl Iterator<Item = Bucket>, nodes: &[Option<NodeId>]) -> proto::Leads {
     let number = |node: &Option<NodeId>| node.map_or(0, |node| node.0);
     proto::Leads { begins: begins.map(|begin| u32::from(begin.0)).collect(), nodes: nodes.iter().map(number).collect() }
 }
 
 impl Leads {
-    /// The same, read.
+    /// Decodes and validates the leaders.
     pub(super) fn read(leads: &proto::Leads) -> Result<Leads, Malformed> {
         let begins: Result<Vec<u16>, _> = leads.begins.iter().map(|begin| u16::try_from(*begin)).collect();
         let begins = begins.map_err(|_| Malformed("a bucket"))?;
@@ -33,14 +34,14 @@ impl Leads {
         Ok(Leads { begins, nodes })
     }
 
-    /// The range that a conversation is in, counted from 0, and who leads there.
+    /// Returns the zero-based index of a conversation's range, and its leader.
     pub(crate) fn of(&self, conversation: ConversationId) -> (usize, Option<NodeId>) {
         let bucket = conversation.bucket().0;
         let range = self.begins.partition_point(|begin| *begin <= bucket) - 1;
         (range, self.nodes[range])
     }
 
-    /// Whether a node leads anything.
+    /// Whether a node leads any range.
     pub(crate) fn name(&self, node: NodeId) -> bool {
         self.nodes.contains(&Some(node))
     }

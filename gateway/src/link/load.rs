@@ -1,5 +1,5 @@
-//! What a gateway says of itself to the core that it follows: where it is, and how much it has to do. As long as it may say something it
-//! follows.
+//! A gateway's periodic status report to the core it follows: its address and load. The gateway follows the core for as
+//! long as this stream is open.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -17,23 +17,23 @@ use crate::known_gateway::{Heard, make_known};
 use crate::session::Gateway;
 use crate::wire::convert;
 
-/// Clients come by the minute, not by the second: whoever chooses a gateway by its load is right enough.
+/// Report interval. Client load changes over minutes, not seconds, so this is fresh enough for choosing a gateway.
 const SAY_EVERY: Duration = Duration::from_secs(3);
 
-/// A gateway that speaks.
+/// The state of a gateway's report stream.
 struct Says {
     gateway: Weak<Gateway>,
     listen: SocketAddr,
     last: Option<Said>,
 }
 
-/// What the load is the difference to.
+/// The previous sample, from which the rate is computed.
 struct Said {
     at: Instant,
     messages: u64,
 }
 
-/// At once, then every few seconds, as long as there is a gateway.
+/// Yields a report immediately, and then every few seconds for as long as the gateway exists.
 pub(super) fn says(gateway: Weak<Gateway>, listen: SocketAddr) -> impl Stream<Item = proto::Follow> + Send + 'static {
     let says = Says { gateway, listen, last: None };
     stream::unfold(says, async |mut says| Some((says.next().await?, says)))
@@ -66,7 +66,7 @@ impl Said {
     }
 }
 
-/// Has the cluster know a gateway that calls `from` there; returns when it follows no more.
+/// Publishes the reports of a gateway connected from `from` to the cluster. Returns when it stops following.
 pub(super) async fn hear(
     core: Weak<LocalCore>,
     gateway: Arc<Followed>,
@@ -77,7 +77,7 @@ pub(super) async fn hear(
     tokio::spawn(make_known(core, heard));
     while let Some(Ok(follow)) = said.next().await {
         gateway.speak(follow.knows_crowds);
-        // One of an older version does not say where it is.
+        // An older gateway does not report its address.
         if let Some(heard) = read(follow, from) {
             hears.send_replace(Some(heard));
         }

@@ -1,5 +1,5 @@
-//! What a gateway has to know though nothing was for it: how far the shards are, for it goes on there at another core, and who leads them, for
-//! it sends messages there.
+//! Periodic updates that a gateway needs even when it has no deliveries: each shard's position, for resuming at another
+//! core, and each shard's leader, for routing sends.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +12,13 @@ use super::proto::news;
 use super::{convert, leads};
 use crate::core::LocalCore;
 
-/// Messages for a shard whose leader has failed wait until a gateway hears of the next one.
+/// Polling interval. Sends to a shard whose leader has failed wait until the gateway learns of the new one.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Positions are told with each tenth look: what a gateway does not know of is given to it again when it changes its core.
+/// Positions are sent on every tenth poll. Entries past the last known position are replayed when the gateway changes
+/// core.
 const POSITIONS_EVERY: u64 = 10;
 
-/// What was said last, and when there may be more to say.
+/// The values last sent, and the time of the next poll.
 pub(super) struct Mentions {
     core: Arc<LocalCore>,
     ranges: Vec<(Bucket, Arc<Shard>)>,
@@ -28,18 +29,18 @@ pub(super) struct Mentions {
 }
 
 impl Mentions {
-    /// Everything is to be said.
+    /// Starts with nothing sent, so the first poll reports everything.
     pub(super) fn new(core: Arc<LocalCore>) -> Mentions {
         let ranges = core.sequencer.ranges();
         Mentions { core, ranges, leads: Vec::new(), dispatched: Vec::new(), looks: 0, next: Instant::now() }
     }
 
-    /// Waits until it is time to look again.
+    /// Waits until the next poll is due.
     pub(super) async fn wait(&self) {
         tokio::time::sleep_until(self.next).await;
     }
 
-    /// What has changed, if it is time.
+    /// Returns the changes since the last poll, if a poll is due.
     pub(super) fn due(&mut self) -> Vec<news::What> {
         let now = Instant::now();
         if now < self.next {

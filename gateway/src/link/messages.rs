@@ -1,4 +1,4 @@
-//! Protobuf messages as tonic wants them.
+//! A tonic codec for protobuf messages.
 
 use std::marker::PhantomData;
 
@@ -6,7 +6,7 @@ use prost::Message;
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-/// Writes `E`, reads `D`.
+/// Encodes `E` and decodes `D`.
 pub(super) struct Messages<E, D>(PhantomData<fn(E) -> D>);
 
 impl<E, D> Default for Messages<E, D> {

@@ -1,21 +1,25 @@
-//! Between a gateway and a core that are processes of their own: messages of `proto/core.proto` over tonic.
+//! The link between a gateway and a core in separate processes: the messages of `proto/core.proto` over tonic.
 //!
 //! ```text
 //!   gateway                                              core
-//!     Sends  ─ messages, receipts ─────────────────────▶   answers, as they are durable
-//!     Reads  ─ announcements, all other requests ──────▶   answers, as they are read
-//!     Live   ◀──────────────── entries, encoded once ───   what is committed, for whoever is announced
+//!     Sends  ─ messages, receipts ─────────────────────▶   responses, once durable
+//!     Reads  ─ subscriptions, all other requests ──────▶   responses, once read
+//!     Live   ◀──────────────── entries, encoded once ───   committed entries, for subscribed connections
 //! ```
 //!
-//! What always holds: each of the three has room of its own on the connection, so that a replay holds up nothing that is live
-//! and nothing that is sent; a question is answered once, or lost with its stream, and then the gateway knows; what does not
-//! decode ends its stream and touches nothing; every queue has a bound in bytes, and a gateway that reads too slowly is told
-//! that it missed something instead of being waited for.
+//! Invariants:
 //!
-//! Gateways have no secret but their certificate, and with that they speak for nobody. What is sent, asked, announced or resumed for a user,
-//! and that a device of his is there, goes with his token, which the core verifies, or with the pass that a core has given for it
-//! (`auth/pass.rs`). Where that is missing, over or another's nothing is done: a question is answered `unauthenticated`, and connections for
-//! which nothing was asked are closed with it. What an operation is open to is looked at here once more.
+//! - Each of the three streams has its own flow control window, so catch-up delays neither live delivery nor sends.
+//! - A request is answered exactly once, or is lost with its stream, in which case the gateway knows.
+//! - A message that fails to decode ends its stream and has no other effect.
+//! - Every queue is bounded in bytes. A gateway that reads too slowly is told that it missed data, and is never waited
+//!   for.
+//!
+//! A gateway's only secret is its certificate, which does not let it act for any user. Every send, request,
+//! subscription, resume and device registration carries the user's token, which the core verifies, or a pass that a
+//! core issued for that token (`auth/pass.rs`). If the credential is missing, expired or another user's, nothing is
+//! done: a request is answered with `unauthenticated`, and where there is no request to answer, the connection is
+//! closed with that error. The core also checks each operation's permissions again.
 
 mod batches;
 mod calls;
@@ -47,22 +51,23 @@ pub(crate) mod proto {
     include!(concat!(env!("OUT_DIR"), "/skein.core.v1.rs"));
 }
 
-/// Several questions, answers or entries travel in one message, which ends soon after this many bytes.
+/// Target size of a message that batches several requests, responses or entries.
 const BATCH_BYTES: usize = 256 << 10;
-/// A batch and one more: an answer, which is at most a frame, or a crowd that goes on at another core.
+/// Maximum message size: a batch plus one more item, either a response of at most one frame or a set of resumed
+/// connections.
 const MESSAGE_BYTES_MAX: usize = 8 << 20;
-/// What one stream may have on its way that nobody has read.
+/// Flow control window of one stream.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
-/// The same of a connection: more than its three streams, so that none ever waits for another.
+/// Flow control window of a connection. Larger than its three streams' combined, so that none blocks another.
 const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
-/// How long connecting may take, and being greeted.
+/// Timeout for connecting, and for the handshake.
 const CONNECT_LIMIT: Duration = Duration::from_millis(500);
-/// An end that says nothing for so long is asked whether it is there.
+/// A peer that is silent for this long is pinged.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
-/// It has so long to answer.
+/// Timeout for the reply to that ping.
 const KEEP_ALIVE_LIMIT: Duration = Duration::from_secs(2);
 
-/// Which gateway a stream is of: a number made for each link, in hexadecimal.
+/// The metadata key that ties a stream to its gateway. The value is a per-link number, in hexadecimal.
 const LINK_KEY: &str = "skein-link";
 
 const HELLO: &str = "/skein.Core/Hello";

@@ -1,47 +1,49 @@
-//! How far a gateway has passed each shard on to its connections: where they go on when it comes to another core.
+//! Delivery watermarks: how far a gateway has delivered each shard to its connections. They resume from there at
+//! another core.
 //!
-//! What always holds: everything up to the index of a shard that concerns a connection with its answer there was given to it. While
-//! connections are on their way into the audience of a core they are behind others, and there is no such index.
+//! Invariant: every connection that has caught up on a shard has been given everything that concerns it, up to that
+//! shard's watermark. While connections are being resumed at a core they lag behind the others, and the shard has no
+//! watermark.
 
 use std::sync::Arc;
 
 use logstore::id::{ConnectionId, LogIndex, ShardId, UserId};
 
-/// Of all shards.
+/// The watermarks of all shards.
 pub(crate) struct Passed {
     /// Ascending.
     shards: Arc<[ShardId]>,
     reached: Box<[Reached]>,
-    /// Those on their way: some are closed by the time that they arrive.
+    /// The connections being resumed. Some will have closed by the time that finishes.
     resuming: Vec<(ConnectionId, UserId)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reached {
     Unknown,
-    /// The core is to say so often that some have arrived.
+    /// The number of resume confirmations still expected from the core.
     Resuming(usize),
     Upto(LogIndex),
 }
 
 impl Passed {
-    /// Nothing is known of any shard.
+    /// Starts with no watermarks.
     pub(crate) fn new(shards: Arc<[ShardId]>) -> Passed {
         Passed { reached: vec![Reached::Unknown; shards.len()].into(), shards, resuming: Vec::new() }
     }
 
-    /// How far each shard is; `None`: nobody can say.
+    /// Each shard's watermark, or `None` if it is unknown.
     pub(crate) fn upto(&self) -> Vec<Option<LogIndex>> {
         let upto = |slot: &Reached| if let Reached::Upto(index) = slot { Some(*index) } else { None };
         self.reached.iter().map(upto).collect()
     }
 
-    /// The same of those where somebody can.
+    /// The known watermarks, with their shards.
     pub(super) fn positions(&self) -> impl Iterator<Item = (ShardId, LogIndex)> {
         self.shards.iter().zip(self.upto()).filter_map(|(shard, upto)| Some((*shard, upto?)))
     }
 
-    /// Another core is followed: it is asked in so many parts to go on with these connections.
+    /// Notes that a new core has been asked, in `parts` requests, to resume these connections.
     pub(super) fn begin(&mut self, parts: usize, resuming: Vec<(ConnectionId, UserId)>) {
         self.resuming = resuming;
         for reached in &mut self.reached {
@@ -50,14 +52,14 @@ impl Passed {
         }
     }
 
-    /// Everything up to here was passed on.
+    /// Notes that everything up to `index` has been delivered.
     pub(super) fn reach(&mut self, shard: ShardId, index: LogIndex) {
         if let Some(reached) = self.of(shard).filter(|reached| !matches!(reached, Reached::Resuming(_))) {
             *reached = Reached::Upto(index);
         }
     }
 
-    /// One part of the connections has arrived. Returns all of them once that is so of every shard.
+    /// Notes that one part has been resumed on a shard. Returns all the connections once every shard has finished.
     pub(super) fn resumed(&mut self, shard: ShardId, index: LogIndex) -> Vec<(ConnectionId, UserId)> {
         if let Some(reached) = self.of(shard) {
             *reached = match reached {

@@ -1,7 +1,8 @@
-//! The one place where a gateway reaches a core and a core takes gateways: what protects the way between them goes here.
+//! Transport setup for both ends of the gateway-to-core link. All of the link's transport security belongs here.
 //!
-//! What always holds: with the cluster's certificates both ends show one of its authority, and a core's is valid for the machine that it is
-//! called at; without them both ends are loopback addresses, for the configuration refuses others.
+//! Invariant: with cluster certificates, both ends present one signed by the cluster's CA, and the core's is valid for
+//! the address being dialled. Without them, both ends use loopback addresses, because the configuration rejects any
+//! other.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -17,10 +18,10 @@ use tonic::transport::{Channel, Endpoint, Server};
 
 use super::{CONNECT_LIMIT, CONNECTION_WINDOW_BYTES, KEEP_ALIVE, KEEP_ALIVE_LIMIT, STREAM_WINDOW_BYTES};
 
-/// Streams of one gateway at once: three, and a few that are ending.
+/// Maximum number of concurrent streams per gateway: three, plus a few that are closing.
 const STREAMS_MAX: u32 = 16;
 
-/// The way to a core; it connects when it is first used.
+/// Creates a channel to a core. It connects on first use.
 pub(super) fn reach(core: SocketAddr, tls: Option<&PeerTls>) -> Result<Channel, tonic::transport::Error> {
     let scheme = if tls.is_some() { "https" } else { "http" };
     let endpoint = Endpoint::from_shared(format!("{scheme}://{core}"))?
@@ -38,7 +39,7 @@ pub(super) fn reach(core: SocketAddr, tls: Option<&PeerTls>) -> Result<Channel, 
     Ok(endpoint.connect_lazy())
 }
 
-/// Takes gateways until `stop` says true.
+/// Serves gateways until `stop` becomes true.
 pub(super) async fn take<S>(
     listener: TcpListener,
     service: S,

@@ -1,6 +1,6 @@
-//! What a gateway asks of a core, and how it is answered.
+//! The core's handlers for a gateway's requests ("questions").
 //!
-//! What always holds: nothing is done for a user before he is proved.
+//! Invariant: nothing is done for a user until their credential has been verified.
 
 use std::sync::Arc;
 
@@ -24,23 +24,23 @@ use crate::session::Claims;
 use crate::wire::convert as wire;
 use crate::wire::operation::{Operation, Who};
 
-/// Who is told what happens is told what this reads.
+/// Receiving live deliveries requires the same permission as this operation.
 const IS_TOLD: Operation = Operation::History;
 
-/// One stream of questions.
+/// The state of one request stream.
 pub(super) struct Asking {
     pub(super) served: Arc<Served>,
     pub(super) followed: Arc<Followed>,
-    /// Room for answers that are large.
+    /// Limits the number of large responses in progress.
     pub(super) attaching: Arc<Semaphore>,
-    /// Of those who show a token.
+    /// Limits concurrent token verifications.
     pub(super) checking: Arc<Turns>,
 }
 
-/// Answers to one question: none, one, or one in pieces.
+/// The response to one request: none, one message, or several pieces.
 pub(super) struct Answered {
     pub(super) answers: Vec<proto::Answer>,
-    /// Given back when they have left.
+    /// Released once the response has been sent.
     pub(super) room: (Answering, Option<OwnedSemaphorePermit>),
 }
 
@@ -48,7 +48,7 @@ type Begun = BoxFuture<'static, Answered>;
 type Whats = BoxFuture<'static, (Vec<answer::What>, Option<OwnedSemaphorePermit>)>;
 
 impl Asking {
-    /// Hands a question over; what it returns waits for the answer.
+    /// Dispatches a request, and returns a future for its response.
     pub(super) fn begin(&self, question: proto::Question) -> Result<Begun, Malformed> {
         let (number, answering) = (question.number, Answering::begin(&self.served));
         let answers: Whats = match question.what {
@@ -70,7 +70,7 @@ impl Asking {
                 nothing()
             }
             Some(question::What::Forget(connection)) => {
-                // Of a connection of another gateway this one has nothing to say.
+                // A gateway may release only its own connections.
                 if self.followed.senders.lock().remove(&ConnectionId(connection)) {
                     self.served.core.forget(ConnectionId(connection));
                 }
@@ -84,7 +84,7 @@ impl Asking {
         Ok(answers.boxed())
     }
 
-    /// Proves a user, and that he may do what this operation does.
+    /// Verifies a user's credential and their permission for `operation`.
     fn prove(&self, user: UserId, proof: &[u8], operation: Operation) -> Result<(), Fault> {
         prove(&self.served.core, user, proof)?.0.role.check(operation)
     }
@@ -111,7 +111,8 @@ impl Asking {
         Ok(answered.boxed())
     }
 
-    /// A gateway checks before it counts. Where its limits are wider than ours, what follows begins anew.
+    /// Removes invalid messages. A gateway validates messages before numbering them, so this matters only if its limits
+    /// are wider than ours. The following messages then have to restart in a new epoch.
     fn take_out_what_is_never_right(&self, sender: UserId, messages: &mut Vec<Outgoing>) -> Vec<(usize, Fault)> {
         let (mut refusals, mut position) = (Vec::new(), 0);
         messages.retain(|message| {
@@ -135,7 +136,7 @@ impl Asking {
             let asker = asker(&core, operation, &ask);
             return have_answered(core, operation, asker, ask.body);
         }
-        // A token is signed, and signatures take longer to check than all else here.
+        // Verifying a token's signature takes longer than anything else here.
         let checking = self.checking.clone();
         let answered = tokio::spawn(async move {
             let asker = checking.take(|| asker(&core, operation, &ask)).await;
@@ -156,7 +157,8 @@ impl Asking {
         Ok(())
     }
 
-    /// The answers are told with what is live, for they are only right behind what was told before them.
+    /// Resumes connections. The confirmations go on the live stream, because they are valid only after the deliveries
+    /// that precede them.
     fn resume(&self, mut resume: proto::Resume) -> Result<(), Malformed> {
         let mut passes = std::mem::take(&mut resume.passes).into_iter();
         let (positions, connections) = convert::resumed(resume)?;
@@ -180,7 +182,8 @@ impl Asking {
         Ok(())
     }
 
-    /// Who has missed nothing, as most after a moment without a network, needs no task and no room.
+    /// The fast path for connections that missed nothing, as most do after a brief network outage. Needs no task and no
+    /// permit.
     fn announce_to_all(&self, announce: proto::AnnounceToAll) -> Result<answer::What, Malformed> {
         let (connection, user) = (ConnectionId(announce.connection), UserId(announce.user));
         let cursors = convert::entries(announce.cursors)?;
@@ -206,7 +209,7 @@ impl Asking {
             bodies: announce.bodies,
         };
         let (core, followed, attaching) = (self.served.core.clone(), self.followed.clone(), self.attaching.clone());
-        // Seen through to its end, whatever becomes of the gateway: what is announced has to be taken back.
+        // Runs to completion even if the gateway disconnects, because the subscription must then be undone.
         let announcing = tokio::spawn(async move {
             let room = attaching.acquire_owned().await.ok();
             let answer = core.announce(shard, announcement).await;
@@ -223,20 +226,22 @@ impl Asking {
     }
 }
 
-/// Questions have streams of their own: what one has entered may have come after its gateway was forgotten, and would stay for ever.
+/// Undoes a registration if the gateway has disconnected. Requests use separate streams, so one may complete after the
+/// gateway was cleaned up, and its state would otherwise leak.
 fn take_back_if_over(core: &LocalCore, followed: &Followed, connection: ConnectionId, user: UserId) {
     if followed.is_over() {
         core.tails.detach(followed.id(), connection, user);
     }
 }
 
-/// Proves a user by his token, for which there is a pass, or by that.
+/// Verifies that a token or pass belongs to `user`. For a token, also returns a pass.
 fn prove(core: &LocalCore, user: UserId, proof: &[u8]) -> Result<(Claims, Option<Bytes>), Fault> {
     let proved = core.tokens().verify_proof(proof, core.now())?;
     if proved.0.user == user { Ok(proved) } else { Err(unproved()) }
 }
 
-/// Who asks, if he may, and the pass for his token. What anybody may ask needs no proof.
+/// Authenticates and authorizes the caller, and returns the pass for their token. Operations open to anybody need no
+/// credential.
 fn asker(core: &LocalCore, operation: Operation, ask: &proto::Ask) -> Result<(Caller, Option<Bytes>), Fault> {
     let (who, connection) = (operation.about().who, ConnectionId(ask.connection));
     if who == Who::Anybody {
@@ -247,7 +252,7 @@ fn asker(core: &LocalCore, operation: Operation, ask: &proto::Ask) -> Result<(Ca
     Ok((Caller { connection, ..Caller::of(&claims) }, pass))
 }
 
-/// Has an operation answered for who asks; with the pass, if he has shown his token.
+/// Runs an operation for the caller. The response includes a pass if they presented a token.
 fn have_answered(
     core: Arc<LocalCore>,
     operation: Operation,
@@ -266,7 +271,7 @@ fn have_answered(
     if let Some(answer) = core.answer_now(caller, operation, &body) {
         return ready(what(answer)).boxed();
     }
-    // On a task of its own: it goes on while the gateway does not read.
+    // Runs on its own task, so that it progresses while the gateway is not reading.
     let answering = tokio::spawn(tokio::time::timeout(ANSWER_WITHIN, core.answer(caller, operation, body)));
     let late = || Fault::later(Code::Timeout, "no answer in time; its outcome is unknown", ANSWER_WITHIN / 10);
     answering.map(move |answer| what(answer.ok().and_then(Result::ok).unwrap_or_else(|| Err(late())))).boxed()

@@ -1,7 +1,10 @@
-//! Questions to a core over one stream, each with its answer: the gateway's side.
+//! The gateway's end of one request stream to a core.
 //!
-//! What always holds: questions leave in the order in which they were asked; each is answered once, with what the core says or with why
-//! there is no answer; what waits to leave is bounded in bytes, and what has left in number.
+//! Invariants:
+//!
+//! - Requests are sent in the order in which they were made.
+//! - Each completes exactly once, with the core's response or with the reason there is none.
+//! - Queued requests are bounded in bytes, and requests in flight are bounded in number.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,19 +21,21 @@ use tonic::Streaming;
 use super::proto::{self, answer, question};
 use super::{BATCH_BYTES, MESSAGE_BYTES_MAX};
 
-/// Questions that wait to leave. A core that takes nothing for long is given up, so this is the burst of a second or two.
+/// Maximum bytes of queued requests. An unresponsive core is abandoned, so this only has to cover a burst of a second
+/// or two.
 const WAITING_BYTES_MAX: usize = 64 << 20;
-/// Questions that have left: as many as there may be connections, which announce one shard or two at a time, and as many sends.
+/// Maximum number of requests in flight. Allows for every connection subscribing to one or two shards at a time, and as
+/// many sends.
 const ASKED_MAX: usize = 1 << 18;
 
-/// Why a question has no answer.
+/// The reason a request has no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unanswered {
-    /// Too much waits already.
+    /// The queue is full.
     Full,
-    /// The core is gone, and has not heard of it.
+    /// The core is gone and never received the request.
     Unsent,
-    /// The core is gone, and what became of it is unknown.
+    /// The core is gone, and the outcome is unknown.
     Lost,
 }
 
@@ -47,10 +52,10 @@ impl From<Unanswered> for Fault {
     }
 }
 
-/// Called once, on the task that reads the stream or on that of whoever asks: it must not block.
+/// The response callback. Called once, on the stream's reader task or on the caller's, so it must not block.
 pub(super) type Reply = Box<dyn FnOnce(Result<answer::What, Unanswered>) + Send>;
 
-/// One stream of questions.
+/// One request stream.
 #[derive(Default)]
 pub(super) struct Way {
     state: Mutex<State>,
@@ -68,7 +73,7 @@ struct State {
 
 struct Asked {
     reply: Reply,
-    /// The pieces of an answer that has more.
+    /// The pieces received so far of a multi-part response.
     so_far: Option<proto::Attached>,
 }
 
@@ -76,13 +81,13 @@ struct Asked {
 enum Phase {
     #[default]
     Open,
-    /// Nothing new is asked; what was is answered.
+    /// No new requests are accepted. Earlier ones are still answered.
     Finishing,
     Closed,
 }
 
 impl Way {
-    /// Asks; the reply hears of it.
+    /// Queues a request. `reply` receives the result.
     pub(super) fn ask(&self, what: question::What, reply: Reply) {
         let mut state = self.state.lock();
         let why = match state.phase {
@@ -101,14 +106,14 @@ impl Way {
         reply(Err(why));
     }
 
-    /// Asks and waits.
+    /// Sends a request and awaits its response.
     pub(super) async fn question(&self, what: question::What) -> Result<answer::What, Unanswered> {
         let (reply, replied) = oneshot::channel();
         self.ask(what, Box::new(move |answer| drop(reply.send(answer))));
         replied.await.unwrap_or(Err(Unanswered::Lost))
     }
 
-    /// Says something that has no answer. It is small, and there is at most one of each connection, so it always has room.
+    /// Queues a one-way message. These are small and limited to one per connection, so they bypass the queue limit.
     pub(super) fn tell(&self, what: question::What) {
         let mut state = self.state.lock();
         if state.phase == Phase::Open {
@@ -118,12 +123,12 @@ impl Way {
         }
     }
 
-    /// Whether anything may be asked.
+    /// Whether new requests are accepted.
     pub(super) fn is_open(&self) -> bool {
         self.state.lock().phase == Phase::Open
     }
 
-    /// Nothing new is asked; the stream ends when all is answered.
+    /// Stops accepting requests. The stream ends once all have been answered.
     pub(super) fn finish(&self) {
         let mut state = self.state.lock();
         if state.phase == Phase::Open {
@@ -133,7 +138,7 @@ impl Way {
         self.leaves.notify_one();
     }
 
-    /// What leaves.
+    /// The outgoing stream of request batches.
     pub(super) fn questions(self: &Arc<Way>) -> impl Stream<Item = proto::Questions> + Send + 'static {
         stream::unfold(Arc::clone(self), async |way| Some((way.next().await?, way)))
     }
@@ -147,7 +152,7 @@ impl Way {
         }
     }
 
-    /// Hears answers until the stream ends; whatever is open then is lost.
+    /// Reads responses until the stream ends. Requests still unanswered then fail.
     pub(super) async fn listen(&self, mut answers: Streaming<proto::Answers>) {
         while let Some(Ok(batch)) = answers.next().await {
             batch.answers.into_iter().for_each(|answer| self.answered(answer));
@@ -172,7 +177,7 @@ impl Way {
         }
     }
 
-    /// Answers everything that is open with why it is not answered.
+    /// Closes the stream and fails every unanswered request.
     pub(super) fn close(&self) {
         let mut state = self.state.lock();
         state.phase = Phase::Closed;
@@ -194,7 +199,7 @@ impl State {
         self.numbers
     }
 
-    /// What leaves next: `Some(None)` ends the stream, `None`: nothing yet.
+    /// Takes the next batch. `Some(None)` ends the stream, and `None` means that nothing is ready yet.
     fn take(&mut self) -> Option<Option<proto::Questions>> {
         if self.phase == Phase::Closed || (self.phase == Phase::Finishing && self.waiting.is_empty()) {
             return Some(None);
@@ -210,7 +215,7 @@ impl State {
         (!questions.is_empty()).then_some(Some(proto::Questions { questions }))
     }
 
-    /// Adds a piece to those before it; all of them, if it is the last.
+    /// Appends a piece to a multi-part response. Returns the whole response after the last piece.
     fn put_together(&mut self, number: u64, piece: proto::Attached) -> Option<proto::Attached> {
         let asked = self.asked.get_mut(&number)?;
         let is_last = !piece.more;
@@ -230,7 +235,7 @@ impl State {
     }
 }
 
-// A batch ends soon after its bytes; what is one more is a frame of a client at most.
+// A batch exceeds its target size by at most one item, which is no larger than a client's frame.
 const _: () = assert!(BATCH_BYTES + crate::wire::frame::SERVER_FRAME_BYTES_MAX < MESSAGE_BYTES_MAX);
 
 #[cfg(test)]

@@ -1,16 +1,22 @@
-//! A directory of uploads.
+//! The on-disk directory of uploaded files.
 //!
 //! ```text
-//!  incoming/000a5f…e1-3f…   an upload under way ──synced, renamed──▶ kept/e1/000a5f…e1
+//!  incoming/000a5f…e1-3f…   upload in progress ──synced, renamed──▶ kept/e1/000a5f…e1
 //!      │         ▲
-//!   cut off   gone on with
+//! interrupted  resumed
 //!      ▼         │
-//!  incoming/000a5f…e1       as long as what has come
+//!  incoming/000a5f…e1       truncated to the bytes received
 //! ```
 //!
-//! What always holds: a file in `kept` is whole, of the size and the hash that were announced, and durable; names are made of numbers alone;
-//! what was under way when a process died is removed by the next one: nobody knows how much of it has come. What was cut off waits until it is gone on
-//! with, or its media is given up. Everything here may block.
+//! Invariants:
+//!
+//! - A file in `kept` is complete and durable, and has the declared size and hash.
+//! - File names are built only from numbers.
+//! - An upload that was in progress when the process died is deleted at the next start, because its received length is
+//!   unknown.
+//! - An interrupted upload remains until it is resumed or its media is abandoned.
+//!
+//! Every function here may block.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -25,41 +31,41 @@ use super::turn::{Turn, Turns};
 
 const INCOMING: &str = "incoming";
 const KEPT: &str = "kept";
-/// What is read at once of what came before.
+/// Read size for rehashing the received part of a resumed upload.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// The directory.
+/// The media directory.
 pub(crate) struct Directory {
     disk: Arc<dyn Disk>,
     root: PathBuf,
-    /// Uploads leave so many bytes of the file system to the log.
+    /// Free space that uploads must leave on the file system, for the log.
     keep_free: u64,
-    /// Names of this process's uploads.
+    /// Counter that makes this process's upload file names unique.
     begun: AtomicU64,
     pub(crate) turns: Turns,
 }
 
-/// Why an upload does not become a file.
+/// The reason an upload failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unfit {
-    /// More bytes came than were announced, or fewer.
+    /// The size differs from the declared size.
     #[error("{came} bytes have come, and {announced} were announced")]
     Size {
-        /// So far.
+        /// Bytes received so far.
         came: u64,
-        /// By whoever announced it.
+        /// The declared size.
         announced: u64,
     },
-    /// It is to go on where it has not come to.
+    /// The resume offset is beyond the stored bytes.
     #[error("only {there} bytes are there to go on from")]
     Gap {
-        /// So many.
+        /// Number of bytes stored.
         there: u64,
     },
-    /// Other bytes came.
+    /// The content does not match the declared hash.
     #[error("the bytes do not have the hash that was announced")]
     Hash,
-    /// There is too little room.
+    /// There is not enough disk space.
     #[error("there is no room for it here")]
     NoRoom,
     /// The disk failed.
@@ -74,7 +80,7 @@ impl From<io::Error> for Unfit {
 }
 
 impl Directory {
-    /// Opens a directory, which is made if there is none.
+    /// Opens the directory, creating it if necessary.
     pub(crate) fn open(root: &Path, keep_free: u64) -> io::Result<Directory> {
         logstore::io::private::create_dir_all(root)?;
         let disk = logstore::io::real(root);
@@ -86,7 +92,7 @@ impl Directory {
         Ok(Directory { disk, root: root.to_owned(), keep_free, begun: AtomicU64::new(0), turns: Turns::default() })
     }
 
-    /// Begins to take an upload of this size and hash, or goes on with one of which so many bytes are there.
+    /// Starts an upload with this size and hash, or resumes one at offset `from`.
     pub(crate) fn begin(&self, turn: Turn, size: u64, hash: [u8; 32], from: u64) -> Result<Incoming, Unfit> {
         if self.free_bytes() < self.keep_free.saturating_add(size.saturating_sub(from)) {
             return Err(Unfit::NoRoom);
@@ -98,12 +104,12 @@ impl Directory {
         let mut incoming =
             Incoming { disk, turn, path, file, size, hash, came: from, seen, is_unfit: false, is_kept: false };
         incoming.see_again()?;
-        // Others that begin meanwhile see that this room is taken.
+        // Preallocate, so that concurrent uploads see the space as taken.
         incoming.file.allocate(size)?;
         Ok(incoming)
     }
 
-    /// Who begins anew wants nothing of before.
+    /// Creates the file for a fresh upload, discarding any earlier partial one.
     fn create(&self, media: MediaId, path: &str) -> io::Result<Arc<dyn DataFile>> {
         self.remove_if_there(&cut_off(media))?;
         self.disk.create(path)
@@ -118,7 +124,7 @@ impl Directory {
         Ok(self.disk.open(path)?)
     }
 
-    /// How much there is of an upload that was cut off.
+    /// Number of bytes stored of an interrupted upload.
     pub(crate) fn has_come(&self, media: MediaId) -> io::Result<u64> {
         match self.disk.open(&cut_off(media)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
@@ -126,7 +132,7 @@ impl Directory {
         }
     }
 
-    /// What was uploaded, if it was.
+    /// Opens a completed upload, if there is one.
     pub(crate) fn find(&self, media: MediaId) -> io::Result<Option<KeptFile>> {
         match self.disk.open(&kept(media)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -137,13 +143,13 @@ impl Directory {
         }
     }
 
-    /// Removes it, if it is there. Whoever reads it goes on.
+    /// Deletes a file if it exists. Readers that have it open can continue.
     pub(crate) fn remove(&self, media: MediaId) -> io::Result<()> {
         self.remove_if_there(&cut_off(media))?;
         if self.remove_if_there(&kept(media))? { self.disk.sync_dir(&shelf(media)) } else { Ok(()) }
     }
 
-    /// Whether it was.
+    /// Returns whether the file existed.
     fn remove_if_there(&self, path: &str) -> io::Result<bool> {
         match self.disk.remove(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
@@ -151,17 +157,17 @@ impl Directory {
         }
     }
 
-    /// As many as there can be, where the file system does not say.
+    /// Returns `u64::MAX` if the file system does not report its free space.
     fn free_bytes(&self) -> u64 {
         let disk = rustix::fs::statvfs(&self.root);
         disk.map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
     }
 }
 
-/// An upload under way; dropped, it is cut off.
+/// An upload in progress. Dropping it marks the upload as interrupted.
 pub(crate) struct Incoming {
     disk: Arc<dyn Disk>,
-    /// Ends after everything that is done to it.
+    /// The upload's lock. Released only after all file operations are done.
     turn: Turn,
     path: String,
     file: Arc<dyn DataFile>,
@@ -169,13 +175,13 @@ pub(crate) struct Incoming {
     hash: [u8; 32],
     came: u64,
     seen: Context,
-    /// It is not what was announced: nobody goes on with it.
+    /// The data does not match the declaration, so the upload cannot be resumed.
     is_unfit: bool,
     is_kept: bool,
 }
 
 impl Incoming {
-    /// Takes the next bytes. More than were announced are refused before they are written.
+    /// Appends bytes. Data beyond the declared size is refused before it is written.
     pub(crate) fn take(&mut self, bytes: &[u8]) -> Result<(), Unfit> {
         let came = self.came + bytes.len() as u64;
         if came > self.size {
@@ -187,7 +193,7 @@ impl Incoming {
         Ok(())
     }
 
-    /// Makes it a file that is there, if it is what was announced.
+    /// Verifies the size and hash, and moves the file into `kept`.
     pub(crate) fn finish(mut self) -> Result<(), Unfit> {
         let media = self.turn.media;
         if self.came != self.size {
@@ -209,7 +215,7 @@ impl Incoming {
         why
     }
 
-    /// Reads what came before: the hash is that of the whole.
+    /// Rehashes the bytes received earlier, because the hash covers the whole file.
     fn see_again(&mut self) -> io::Result<()> {
         let before = KeptFile { file: self.file.clone(), len: self.came };
         let mut seen = 0;
@@ -221,7 +227,7 @@ impl Incoming {
         Ok(())
     }
 
-    /// Gives back the room for what has not come: the length says how much has.
+    /// Truncates the preallocated space, so that the file's length is the number of bytes received.
     fn leave(&self) -> io::Result<()> {
         self.file.set_len(self.came)?;
         self.disk.rename(&self.path, &cut_off(self.turn.media))
@@ -244,12 +250,12 @@ impl Drop for Incoming {
 /// A file that was uploaded.
 pub(crate) struct KeptFile {
     file: Arc<dyn DataFile>,
-    /// Its bytes.
+    /// Its size in bytes.
     pub(crate) len: u64,
 }
 
 impl KeptFile {
-    /// Bytes from a place on, at most so many; fewer only at its end.
+    /// Reads up to `bytes_max` bytes at offset `from`. The result is short only at the end of the file.
     pub(crate) fn read(&self, from: u64, bytes_max: usize) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; bytes_max.min(self.len.saturating_sub(from) as usize)];
         let mut filled = 0;
@@ -269,12 +275,12 @@ fn name(media: MediaId) -> String {
     format!("{:016x}", media.0)
 }
 
-/// An upload that nobody brings for now.
+/// The path of an interrupted upload.
 fn cut_off(media: MediaId) -> String {
     format!("{INCOMING}/{}", name(media))
 }
 
-/// 256 directories: no one of them grows large.
+/// The file's subdirectory. There are 256, so that none grows large.
 fn shelf(media: MediaId) -> String {
     format!("{KEPT}/{:02x}", media.0 as u8)
 }

@@ -1,12 +1,12 @@
-//! Where the bytes of media are: in a directory of a node, which serves them itself, or in a store that speaks as S3 does.
+//! Media storage: either a local directory that the node serves itself, or an S3-compatible store.
 //!
-//! | file | says |
+//! | File | Contents |
 //! |---|---|
-//! | `directory` | how an upload becomes a file: as a whole, or not at all |
-//! | `turn` | who brings it, if several want to |
-//! | `signed_url` | by what a node knows a request that was signed for a client |
-//! | `shelf` | a node's directory as the rules of media see it |
-//! | `s3`, `sigv4` | the other store |
+//! | `directory` | atomic storage of uploads as files |
+//! | `turn` | the per-upload lock |
+//! | `signed_url` | signing and verification of the URLs given to clients |
+//! | `shelf` | the local directory as a store for the media service |
+//! | `s3`, `sigv4` | the S3 store |
 
 mod directory;
 mod s3;
@@ -30,15 +30,15 @@ pub(crate) use directory::{Directory, Incoming, KeptFile, Unfit};
 pub(crate) use shelf::{Address, Addresses, Shelf, blocking};
 pub(crate) use signed_url::{BadUrl, Signed, UrlKey, escaped};
 
-/// What a process keeps media in.
+/// A process's media store.
 #[derive(Clone)]
 pub(crate) struct Keeping {
     pub(crate) store: Arc<dyn MediaStore>,
-    /// What its own HTTP port serves.
+    /// The local store that its own HTTP port serves, if any.
     pub(crate) shelf: Option<Arc<Shelf>>,
 }
 
-/// Opens what a configuration names; `None`: no media.
+/// Opens the configured store. Returns `None` if media is disabled.
 pub(crate) fn open(
     config: &Config,
     node: NodeId,
@@ -64,7 +64,8 @@ pub(crate) fn open(
     }
 }
 
-/// How clients reach this node's HTTP port; `None`: the configuration does not say, and its address is good for none that is elsewhere.
+/// The URL at which clients reach this node's HTTP port. `None` if none is configured and the listen address is
+/// unusable for remote clients.
 pub(crate) fn base_url(config: &Config, http: SocketAddr) -> Option<String> {
     let takes_clients = config.has_role(RoleName::Gateway) && config.core.listen.is_none();
     let are_here = config.dev || takes_clients && config.listen.ip().is_loopback();
@@ -75,7 +76,7 @@ pub(crate) fn base_url(config: &Config, http: SocketAddr) -> Option<String> {
     }
 }
 
-/// The services' part of it.
+/// Builds the media service's policy from the configuration.
 pub(crate) fn policy(config: &Config, keeping: &Keeping) -> MediaPolicy {
     let media = &config.media;
     MediaPolicy {

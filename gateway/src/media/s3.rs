@@ -1,7 +1,7 @@
-//! Media in a store that speaks as S3 does: clients talk to it themselves, by requests that are signed for them.
+//! Media in an S3-compatible store. Clients access it directly, with presigned requests.
 //!
-//! What always holds: length, type and SHA-256 are part of what is signed, so the store takes nothing else; objects are named by numbers
-//! alone.
+//! Invariants: the length, type and SHA-256 are signed, so the store accepts no other content. Object names are built
+//! only from numbers.
 
 use std::io;
 use std::sync::Arc;
@@ -23,10 +23,11 @@ use super::signed_url::escaped;
 use super::sigv4::{Request, Signer};
 use crate::config::S3Config;
 
-/// For the store to take a connection, and to answer: it is asked of small things alone, and who sends a message may be waiting.
+/// Connect and response timeouts. They are short because the node makes only small requests, and a message's sender may
+/// be waiting.
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// After so long it is asked no more, and whoever wants something comes back.
+/// Total time for retries. After that, the caller must try again later.
 const ASKED_FOR: Duration = Duration::from_secs(5);
 
 /// The store.
@@ -37,7 +38,7 @@ pub(super) struct S3Store {
 }
 
 impl S3Store {
-    /// The store that a configuration names; nothing is asked of it yet.
+    /// Creates a client for the configured store, without contacting it.
     pub(super) fn open(config: &S3Config, clock: Arc<dyn Clock>) -> io::Result<S3Store> {
         let file = &config.secret_key_file;
         let secret = read_secret(file).map_err(|why| io::Error::other(format!("{}: {why}", file.display())))?;
@@ -48,7 +49,7 @@ impl S3Store {
             endpoint: config.endpoint.trim_end_matches('/').to_owned(),
             path: format!("/{}", config.bucket),
         };
-        // The HTTP client below asks the process for its provider, and finds none where no program has named one.
+        // The HTTP client below uses the process's default crypto provider, and fails if none has been installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let options = ClientOptions::new().with_connect_timeout(CONNECT_WITHIN).with_timeout(ANSWER_WITHIN);
         let retry = RetryConfig { backoff: BackoffConfig::default(), max_retries: 2, retry_timeout: ASKED_FOR };

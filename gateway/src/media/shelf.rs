@@ -1,7 +1,10 @@
-//! A node's directory of uploads, which its own HTTP port serves.
+//! The local media store: a node's directory of uploads, served by its own HTTP port.
 //!
-//! What always holds: media is where it was announced; any node signs addresses of any other, for they have the key in common; an address
-//! that is known to lead nowhere is not signed.
+//! Invariants:
+//!
+//! - A file is stored on the node where its upload was requested.
+//! - Any node can sign URLs for any other, because they share the key.
+//! - A URL that is known to be unreachable is never signed.
 
 use std::io;
 use std::sync::Arc;
@@ -14,24 +17,24 @@ use sequencer::MediaAbout;
 
 use super::{Directory, UrlKey};
 
-/// How clients reach another node's HTTP port.
+/// Looks up how clients reach another node's HTTP port.
 pub(crate) type Addresses = Arc<dyn Fn(NodeId) -> Address + Send + Sync>;
 
-/// What is known of how clients reach a node's HTTP port.
+/// The reachability of a node's HTTP port for clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Address {
-    /// They do, by this.
+    /// Reachable at this base URL.
     At(String),
-    /// Its configuration does not say.
+    /// The node has no URL configured.
     Unsaid,
-    /// It does not answer the other nodes.
+    /// The node is not responding to its peers.
     Away,
 }
 
-/// When those should come back who want something of a node that is away.
+/// Retry delay for a file on a node that is down.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
 
-/// The directory, and how it is reached.
+/// The media directory and the addresses at which it is served.
 pub(crate) struct Shelf {
     pub(crate) directory: Arc<Directory>,
     pub(crate) key: UrlKey,
@@ -113,7 +116,7 @@ impl MediaStore for Shelf {
     }
 }
 
-/// Does what may block where it may.
+/// Runs blocking work on the blocking thread pool.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {

@@ -1,11 +1,11 @@
-//! Addresses that say what may be done by them, and until when.
+//! Signed media URLs, which state the permitted transfer and an expiry time.
 //!
 //! ```text
 //!  https://im.example.org/media/000a5f0102030405?until=…&size=…&hash=…&type=…&sig=HMAC-SHA256(key, "PUT /media/…until the &sig=")
 //! ```
 //!
-//! What always holds: the signature is over the bytes of the address as they are sent, so that there is nothing to read in two ways; a
-//! key that signs addresses signs nothing else.
+//! Invariants: the signature covers the URL's bytes exactly as sent, so there is no parsing ambiguity. The URL key
+//! signs nothing else.
 
 use std::fmt::Write;
 
@@ -18,59 +18,59 @@ use serde::Deserialize;
 
 use crate::auth::derived_key;
 
-/// What signs addresses; all nodes of a cluster have it in common.
+/// The URL signing key, shared by all nodes of a cluster.
 #[derive(Clone)]
 pub(crate) struct UrlKey(hmac::Key);
 
-/// What an address says.
+/// The query parameters of a signed URL.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(crate) struct Signed {
-    /// When it is over, Unix time.
+    /// Expiry time, in Unix milliseconds.
     pub(crate) until: u64,
-    /// Bytes, of an upload.
+    /// The upload's size in bytes.
     #[serde(default)]
     pub(crate) size: u64,
-    /// SHA-256 of them, in hexadecimal digits.
+    /// The upload's SHA-256, in hexadecimal.
     #[serde(default)]
     pub(crate) hash: String,
     /// MIME type.
     #[serde(rename = "type")]
     pub(crate) mime: String,
-    /// What the file is called.
+    /// The file name.
     #[serde(default)]
     pub(crate) name: String,
 }
 
 impl Signed {
-    /// Whether it is that of an upload: only these say what is to come.
+    /// Whether this is an upload URL. Only those carry a hash.
     pub(crate) fn is_upload(&self) -> bool {
         !self.hash.is_empty()
     }
 }
 
-/// Why an address is not good.
+/// The reason a URL is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BadUrl {
-    /// It was not signed here, or was changed.
+    /// The signature is wrong: the URL was not signed with this key, or was modified.
     Forged,
-    /// Its time is over.
+    /// The URL has expired.
     Over,
 }
 
 impl UrlKey {
-    /// The key that follows from another secret.
+    /// Derives the key from another secret.
     pub(crate) fn derived(secret: &[u8]) -> UrlKey {
         UrlKey(derived_key(secret, b"skein media url 1"))
     }
 
-    /// The address by which something is uploaded, from its path on.
+    /// Returns the signed path and query for an upload.
     pub(crate) fn upload(&self, media: MediaId, about: &MediaAbout, until: TimeMs) -> String {
         let mut url = begin(media, about, until);
         let _ = write!(url, "&size={}&hash={}", about.size, hex(&about.hash));
         self.sign("PUT", url)
     }
 
-    /// The address by which it is fetched.
+    /// Returns the signed path and query for a download.
     pub(crate) fn download(&self, media: MediaId, about: &MediaAbout, until: TimeMs) -> String {
         let mut url = begin(media, about, until);
         let _ = write!(url, "&name={}", escaped(&about.name));
@@ -84,7 +84,7 @@ impl UrlKey {
         url
     }
 
-    /// Whether a request with this method for this address, from its path on, was signed and is not over.
+    /// Checks that `url` (path and query) was signed for this method and has not expired.
     pub(crate) fn check(&self, method: &str, url: &str, until: u64, now: TimeMs) -> Result<(), BadUrl> {
         let (signed, tag) = url.rsplit_once("&sig=").ok_or(BadUrl::Forged)?;
         let tag = BASE64_URL_SAFE_NO_PAD.decode(tag).map_err(|_| BadUrl::Forged)?;
@@ -98,7 +98,7 @@ fn begin(media: MediaId, about: &MediaAbout, until: TimeMs) -> String {
     format!("/media/{:016x}?until={}&type={}", media.0, until.0, escaped(&about.mime))
 }
 
-/// Two hexadecimal digits a byte.
+/// Encodes bytes as hexadecimal.
 pub(super) fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut out, byte| {
         let _ = write!(out, "{byte:02x}");
@@ -106,7 +106,7 @@ pub(super) fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// A text as a part of an address, or of a header: all but letters, digits and `-._~` as RFC 3986 escapes it.
+/// Percent-encodes text for a URL or header, as in RFC 3986. Only letters, digits and `-._~` are left as they are.
 pub(crate) fn escaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for &byte in text.as_bytes() {

@@ -1,7 +1,7 @@
-//! Requests to a store that speaks as S3 does, signed for others to make (AWS Signature Version 4, in the query).
+//! Presigned requests for an S3-compatible store (AWS Signature Version 4, in the query string).
 //!
-//! Unlike the signer of `object_store` it binds headers, too: length, type and SHA-256 of an upload. So the store itself refuses what was not
-//! announced.
+//! Unlike the signer in `object_store`, this one also signs headers: an upload's length, type and SHA-256. The store
+//! itself therefore rejects content that was not declared.
 
 use std::fmt::Write;
 use std::time::{Duration, UNIX_EPOCH};
@@ -12,30 +12,30 @@ use ring::hmac::{HMAC_SHA256, Key, Tag, sign};
 
 use super::signed_url::{escaped, hex};
 
-/// Who signs, and for where.
+/// The credentials and location of a store.
 pub(super) struct Signer {
     pub(super) key_id: String,
     pub(super) secret: String,
     pub(super) region: String,
     /// `https://host:port`, without a path.
     pub(super) endpoint: String,
-    /// What all objects begin with: `/bucket`.
+    /// The path prefix of all objects: `/bucket`.
     pub(super) path: String,
 }
 
-/// What is signed.
+/// A request to sign.
 pub(super) struct Request<'a> {
     pub(super) method: &'a str,
     /// The object's name, of letters and digits.
     pub(super) key: &'a str,
-    /// What has to be sent with it, names in lower case and ascending.
+    /// Headers that the client must send, with lowercase names in ascending order.
     pub(super) headers: &'a [(String, String)],
-    /// More of the query, names and values as they are.
+    /// Additional query parameters, unescaped.
     pub(super) query: &'a [(&'a str, String)],
 }
 
 impl Signer {
-    /// The address by which a request can be made from `now` on, for so long.
+    /// Returns a presigned URL that is valid for `lifetime` from `now`.
     pub(super) fn presign(&self, request: &Request<'_>, now: TimeMs, lifetime: Duration) -> String {
         let stamp = stamp(now);
         let (day, host) = (&stamp[..8], self.endpoint.split_once("://").map_or("", |(_, host)| host));

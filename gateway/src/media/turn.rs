@@ -1,7 +1,7 @@
-//! Whose turn it is with an upload.
+//! Per-upload locks ("turns").
 //!
-//! What always holds: of one media one upload is under way. Who comes later takes over: the one before him may be gone without anybody having
-//! noticed, as is a telephone that has changed its network and comes back.
+//! Invariant: each media id has at most one upload in progress. A later request takes over, because the earlier one may
+//! have died unnoticed, as when a phone changes network and reconnects.
 
 use std::sync::Arc;
 
@@ -11,28 +11,28 @@ use logstore::id::MediaId;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// Those of all uploads.
+/// The locks of all uploads.
 #[derive(Clone, Default)]
 pub(crate) struct Turns(Arc<Mutex<HashMap<MediaId, Ends>>>);
 
-/// How one ends.
+/// The signals for releasing one lock.
 #[derive(Clone, Default)]
 struct Ends {
-    /// Somebody waits for it.
+    /// Cancelled when another request is waiting for the lock.
     wanted: CancellationToken,
     is_over: CancellationToken,
 }
 
-/// Held as long as something is done to an upload.
+/// A lock guard, held while an upload is being worked on.
 pub(crate) struct Turn {
-    /// Of what.
+    /// The locked upload.
     pub(crate) media: MediaId,
     ends: Ends,
     all: Turns,
 }
 
 impl Turns {
-    /// Ends the turn of whoever has it, and begins the next one.
+    /// Asks the current holder to stop, waits for it, and takes the lock.
     pub(crate) async fn take(&self, media: MediaId) -> Turn {
         loop {
             let before = match self.0.lock().entry(media) {
@@ -49,7 +49,7 @@ impl Turns {
 }
 
 impl Turn {
-    /// Tells when somebody else wants to go on.
+    /// A token that is cancelled when another request wants the lock.
     pub(crate) fn wanted(&self) -> CancellationToken {
         self.ends.wanted.clone()
     }

@@ -1,6 +1,7 @@
-//! A gateway without a core: sockets and sessions, and nothing that would be missed if it were gone.
+//! A standalone gateway: a process that holds connections and sessions, but no durable state.
 //!
-//! What always holds: it keeps no file; it takes clients only once it knows its cluster; it may be killed and started at will.
+//! Invariants: it stores no files, and accepts clients only once it has reached its cluster. It can be killed and
+//! restarted at any time.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -31,7 +32,7 @@ pub struct GatewayNode {
 }
 
 impl GatewayNode {
-    /// Starts it; returns when it accepts clients, which is when a core has answered.
+    /// Starts the gateway. Returns once a core has responded and clients are being accepted.
     pub async fn start(config: Config) -> Result<GatewayNode, StartError> {
         GatewayNode::start_boxed(config).await
     }
@@ -81,12 +82,12 @@ impl GatewayNode {
         self.client_addr
     }
 
-    /// The address of health and metrics.
+    /// The address of the HTTP port, for health checks and metrics.
     pub fn http_addr(&self) -> SocketAddr {
         self.http_addr
     }
 
-    /// The core that is followed, or why there is none.
+    /// The followed core, or the reason there is none.
     pub fn core(&self) -> Result<SocketAddr, String> {
         match self.cores.followed() {
             Followed::Core(address, _) => Ok(address),
@@ -94,7 +95,7 @@ impl GatewayNode {
         }
     }
 
-    /// Tells clients to go, finishes what is in flight, stops.
+    /// Shuts down gracefully: tells clients to reconnect elsewhere, finishes requests in flight, and stops.
     pub async fn drain(self) {
         self.front.readiness.drain();
         self.gateway.drain(self.drain_timeout).await;
@@ -132,8 +133,8 @@ fn status(words: &GatewayStatus, began: Instant, running: Option<&Running>) -> G
     status
 }
 
-/// A gateway is ready when it follows a core, whose own affair its shards are: were all gateways unready with it, their clients
-/// would be sent away from what is about to recover.
+/// A gateway is ready whenever it follows a core, regardless of the shards' health. Otherwise all gateways would become
+/// unready together, and clients would be turned away from a cluster that is about to recover.
 fn probes(cores: Arc<RemoteCore>) -> Probes {
     Arc::new(move || {
         let reason = match cores.followed() {

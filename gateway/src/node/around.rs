@@ -1,4 +1,4 @@
-//! A node that reads around damage: opened without changing a byte of its data directory.
+//! Read-only recovery mode (`--read-around-damage`): a node that never modifies its data directory.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use crate::config::{Config, MemoryPlan};
 use crate::data_dir::HeldDataDir;
 
 impl Node {
-    /// Serves what is sound of a damaged data directory, for reading alone. Nothing in it is written, removed or renamed; what
-    /// is damaged is logged, and said by `/readyz` and `/status`.
+    /// Serves the intact parts of a corrupt data directory, read-only. Nothing in it is written, removed or renamed.
+    /// Corruption is logged, and reported by `/readyz` and `/status`.
     pub async fn start_around_damage(config: Config) -> Result<Node, StartError> {
         Node::start_around_damage_boxed(config).await
     }

@@ -1,4 +1,5 @@
-//! Who is asked before a message is taken: a server that the configuration names, by the same signed requests as webhooks.
+//! The HTTP client of the pre-send hook. It calls the configured server with the same signed requests that webhooks
+//! use.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,19 +17,20 @@ use super::StartError;
 use crate::config::Config;
 use crate::wire::before_send;
 
-/// How much longer than a message waits a request may take: the first makes a connection for those that follow.
+/// Time allowed for a request beyond the message's deadline, so that the first request can establish a connection for
+/// later ones.
 const CONNECTS_WITHIN: Duration = Duration::from_secs(1);
-/// A refusal with a long reason for each message that is asked about together.
+/// Enough for a refusal with a long reason for every message in a batch.
 const ANSWER_BYTES_MAX: usize = 512 << 10;
 
-/// That server.
+/// The hook's server.
 struct Server {
     webhook: Webhook,
-    /// It did not answer last, or nothing that makes sense: told once, not for every message.
+    /// Whether the last response was missing or invalid. The failure is logged once, not for every message.
     is_lost: AtomicBool,
 }
 
-/// Reads who is to be asked, and asks nobody yet; `None`: nobody is.
+/// Sets up the hook from the configuration, without contacting it. Returns `None` if no hook is configured.
 pub(super) fn open(config: &Config, clock: Arc<dyn Clock>) -> Result<Option<BeforeSend>, StartError> {
     let asked = &config.before_send;
     if asked.url.is_empty() {
@@ -40,7 +42,7 @@ pub(super) fn open(config: &Config, clock: Arc<dyn Clock>) -> Result<Option<Befo
     let bounds = Bounds {
         requests: REQUESTS_MAX,
         within: asked.deadline.0 + CONNECTS_WITHIN,
-        // It is bounded by the messages in it.
+        // A request is already bounded by the messages in it.
         request_bytes: usize::MAX,
         answer_bytes: ANSWER_BYTES_MAX,
     };

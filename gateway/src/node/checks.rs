@@ -1,6 +1,6 @@
-//! What a node does not start with: a configuration that is wrong, or a data directory that is another's.
+//! Startup checks that reject an invalid configuration or another node's data directory.
 //!
-//! What always holds: a check changes nothing, so that what is refused can be put right and started again.
+//! Invariant: a check changes nothing, so the operator can fix the problem and start again.
 
 use std::path::Path;
 
@@ -11,13 +11,14 @@ use super::StartError;
 use crate::config::Config;
 use crate::data_dir::Identity;
 
-/// Every key has a value that a process can run with.
+/// Validates the configuration.
 pub(super) fn check(config: &Config) -> Result<(), StartError> {
     let wrong = |(key, why)| StartError::new(format!("key {key:?}: {why}"), "correct the configuration");
     config.check().map_err(wrong)
 }
 
-/// Demo accounts have published passwords: a directory that holds them never serves in earnest, nor the other way round.
+/// Keeps dev and production directories apart. Demo accounts have published passwords, so a dev directory must not run
+/// in production, nor a production directory with `--dev`.
 pub(super) fn refuse_other_mode(config: &Config, identity: &Identity) -> Result<(), StartError> {
     let dir = config.data_dir.display();
     match (config.dev, identity.dev) {
@@ -33,7 +34,7 @@ pub(super) fn refuse_other_mode(config: &Config, identity: &Identity) -> Result<
     }
 }
 
-/// Only one of the files is there that say which node of which cluster it is.
+/// The error for a directory in which `node.toml` and `cluster.toml` do not go together.
 pub(super) fn other_cluster(config: &Config, why: &str) -> StartError {
     StartError::new(
         format!("{} is not whole: {why}", config.data_dir.display()),
@@ -41,7 +42,8 @@ pub(super) fn other_cluster(config: &Config, why: &str) -> StartError {
     )
 }
 
-/// What is sealed is of this node, or of the one it was restored from: seen before an entry of a new term is written.
+/// Checks that the segments belong to this node's history, or to the one it was restored from. Runs before any entry of
+/// a new term is written.
 pub(super) async fn refuse_other_segments(config: &Config, identity: &Identity) -> Result<(), StartError> {
     let disk = logstore::io::read_only(&config.data_dir);
     let looking = tokio::task::spawn_blocking(move || sealed_history(&disk));
@@ -54,7 +56,7 @@ pub(super) async fn refuse_other_segments(config: &Config, identity: &Identity) 
     }
 }
 
-/// Whoever follows a log is told its history: it must be the one that the log says.
+/// Checks that the identity's history id matches the log's, because readers of the log are given that id.
 pub(super) fn refuse_other_history(found: HistoryId, identity: &Identity, data_dir: &Path) -> Result<(), StartError> {
     if found == identity.history {
         return Ok(());

@@ -1,4 +1,4 @@
-//! A gateway with more connections than it deals with at once; they have no sockets.
+//! Tests of a gateway with more connections than it serves in one step. The connections have no sockets.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -26,7 +26,7 @@ use crate::wire::operation::Operation;
 const CONNECTIONS: usize = 200;
 /// Longer than anything here takes on a busy machine.
 const SOON: Duration = Duration::from_secs(60);
-/// Above all that a new node has in its log.
+/// Above every index in a new node's log.
 const LATER: LogIndex = LogIndex(1 << 40);
 
 async fn node(dir: &Path) -> Node {
@@ -36,14 +36,14 @@ async fn node(dir: &Path) -> Node {
     Node::start(config).await.unwrap()
 }
 
-/// Connections that have all there is.
+/// Creates connections that are fully caught up.
 async fn attached(gateway: &Arc<Gateway>) -> Vec<Entered> {
     let connections = attaching(gateway, CONNECTIONS, LogIndex(0));
     caught_up(&connections).await;
     connections
 }
 
-/// So many that have just come with this cursor.
+/// Creates `count` connections that start attaching with this cursor.
 fn attaching(gateway: &Arc<Gateway>, count: usize, cursor: LogIndex) -> Vec<Entered> {
     let connections: Vec<Entered> = (0..count).map(|_| gateway.enter().unwrap()).collect();
     for connection in connections.iter().map(Entered::connection) {
@@ -55,11 +55,11 @@ fn attaching(gateway: &Arc<Gateway>, count: usize, cursor: LogIndex) -> Vec<Ente
     connections
 }
 
-/// Waits until each was told that it is caught up.
+/// Waits until each connection has been told that it is caught up.
 async fn caught_up(connections: &[Entered]) {
     for connection in connections.iter().map(Entered::connection) {
         wait_until(|| takes_something(connection)).await;
-        // Whoever has brought it there is done.
+        // Wait for its catch-up task to finish.
         drop(connection.rounds().await);
     }
 }
@@ -73,7 +73,7 @@ async fn wait_until(mut is_so: impl FnMut() -> bool) {
 }
 
 fn all_that_are_free<P, F: Future<Output = Option<P>>>(place: impl Fn() -> F) -> Vec<P> {
-    // A task that has done much in one go is made to wait, even for a place that is free.
+    // Bypass tokio's cooperative budget, which makes a busy task wait even for a free permit.
     std::iter::from_fn(|| unconstrained(place()).now_or_never().flatten()).collect()
 }
 
@@ -86,8 +86,8 @@ fn take_all(connections: &[Entered]) {
     assert!(connections.iter().all(|one| takes_something(one.connection())));
 }
 
-/// Whether what is queued for a connection waits for company; `None`: nothing is queued. Something that cannot wait is queued behind it:
-/// is somebody to be sent for that?
+/// Whether a connection's queued output is waiting to be batched. `None` if nothing is queued. Tests this by queuing
+/// something urgent and checking whether that requires a wakeup.
 fn waits(connection: &Connection) -> Option<bool> {
     let queued = connection.queue(Due::InTurn, |shared| {
         let is_first = shared.out.is_empty();
@@ -97,7 +97,7 @@ fn waits(connection: &Connection) -> Option<bool> {
     queued.filter(|(is_first, _)| !is_first).map(|(_, due)| due == Due::InTurn)
 }
 
-/// The next record of a group in which all of them are.
+/// Builds the next record of a group that contains all of `members`.
 fn record(gateway: &Gateway, seq: u64, kind: RecordKind, members: &[Entered]) -> Delivery {
     let (shard, index) = (gateway.shards()[0], LogIndex(LATER.0 + seq));
     let head = RecordHead {
@@ -169,7 +169,7 @@ async fn connections_whose_tail_was_cut_announce_themselves_as_there_are_places(
     node.drain().await;
 }
 
-// On one thread: tasks take places in the order in which they were made.
+// Single-threaded, so tasks take permits in the order in which they were spawned.
 #[tokio::test]
 async fn cursors_that_are_ahead_of_the_log_keep_nobody_from_attaching_and_are_told_everything_in_the_end() {
     let dir = tempfile::tempdir().unwrap();
@@ -185,7 +185,7 @@ async fn cursors_that_are_ahead_of_the_log_keep_nobody_from_attaching_and_are_to
     node.drain().await;
 }
 
-// On one thread: nothing more is given until the test waits.
+// Single-threaded, so nothing more is delivered until the test awaits.
 #[tokio::test]
 async fn the_last_of_a_crowd_hears_of_a_cursor_after_the_record_and_the_others_get_theirs_unasked() {
     let dir = tempfile::tempdir().unwrap();
@@ -211,7 +211,7 @@ async fn the_last_of_a_crowd_hears_of_a_cursor_after_the_record_and_the_others_g
     node.drain().await;
 }
 
-// On one thread, too.
+// Also single-threaded.
 #[tokio::test]
 async fn who_reads_waits_for_nobody_who_lags_and_who_has_caught_up_is_given_records_again() {
     let dir = tempfile::tempdir().unwrap();

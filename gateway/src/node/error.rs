@@ -1,4 +1,4 @@
-//! Why a node does not start, each with what to do about it.
+//! Startup errors, each with a suggested remedy.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -7,13 +7,13 @@ use crate::auth::KeyError;
 use crate::data_dir::DataDirError;
 use crate::tls::TlsError;
 
-/// Why a node does not start: one line, with the remedy.
+/// A startup error: one line that includes the remedy.
 #[derive(Debug, thiserror::Error)]
 #[error("{what}; {remedy}")]
 pub struct StartError {
-    /// What is wrong.
+    /// The problem.
     pub what: String,
-    /// What to do about it.
+    /// The suggested fix.
     pub remedy: String,
 }
 
@@ -101,7 +101,7 @@ pub(super) fn from_sequencer(error: sequencer::Error, data_dir: &Path) -> StartE
     }
 }
 
-/// What rot leaves to be done.
+/// The remedy for corruption.
 fn around(data_dir: &Path) -> String {
     let dir = data_dir.display();
     format!(

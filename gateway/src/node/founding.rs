@@ -1,12 +1,16 @@
-//! How a directory becomes that of a cluster's node, by hand: one founds the cluster, others ask it for their place.
+//! Manual cluster bootstrap. One node founds the cluster, and the others ask it for a node id (a "place").
 //!
 //! ```text
-//! DATA/founding.toml    at the first node: as cluster.toml, with the number of nodes it begins with; those that have a place so far
-//! DATA/joining.toml     at each other one: the key by which it gets the same place whenever it asks again
+//! DATA/founding.toml    on the first node: like cluster.toml, with the initial node count and the nodes admitted so far
+//! DATA/joining.toml     on each other node: the key that gets it the same node id on every retry
 //! ```
 //!
-//! What always holds: a place is kept before anybody is told of it; no node runs before all have theirs; `node.toml` comes last, so that
-//! whatever is interrupted goes on where it ended. What is refused changes nothing.
+//! Invariants:
+//!
+//! - A node id is persisted before it is returned to anyone.
+//! - No node runs until all have their ids.
+//! - `node.toml` is written last, so an interrupted bootstrap resumes where it stopped.
+//! - A refused request changes nothing.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -28,9 +32,10 @@ use crate::http::StatusPage;
 
 const FOUNDING_FILE: &str = "founding.toml";
 const JOINING_FILE: &str = "joining.toml";
-/// Whoever starts the nodes of a cluster has started the first one by then.
+/// How long a joining node waits for the cluster to be reachable. The operator should have started the first node by
+/// then.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(60);
-/// Between two questions: the last node that joins has the others wait no longer than this.
+/// Interval between join requests. It bounds how long the others wait after the last node has joined.
 const ASK_EVERY: Duration = Duration::from_millis(500);
 
 /// `joining.toml`.
@@ -38,12 +43,12 @@ const ASK_EVERY: Duration = Duration::from_millis(500);
 #[serde(deny_unknown_fields)]
 struct Joining {
     key: String,
-    /// Known once a place was given.
+    /// The cluster's history id, known once a node id has been assigned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cluster: Option<String>,
 }
 
-/// Founds a cluster of so many nodes in a data directory, which is that of its first node from now on.
+/// Begins bootstrapping a cluster of `wanted` nodes. The data directory becomes that of its first node.
 pub fn found_cluster(config: &Config, wanted: u16, now: &str) -> Result<ClusterFile, StartError> {
     check(config)?;
     if !(1..=NODES_MAX).contains(&usize::from(wanted)) {
@@ -69,7 +74,8 @@ pub fn found_cluster(config: &Config, wanted: u16, now: &str) -> Result<ClusterF
     Ok(plan)
 }
 
-/// The cluster whose node a directory is, once all its nodes have their place; `None`: it is a node alone.
+/// Returns the cluster that a directory belongs to, waiting until all its nodes have ids. Returns `None` for a single
+/// node.
 pub(super) async fn cluster_of(
     config: &Config,
     lock: &DataDir,
@@ -127,7 +133,7 @@ async fn waiting_for<T>(
     outcome
 }
 
-/// At the first node: until all others are there.
+/// On the first node: assigns node ids until all others have joined.
 async fn give(
     config: &Config,
     plan: ClusterFile,
@@ -149,7 +155,7 @@ async fn give(
     Ok((register, first.key))
 }
 
-/// At another one: until it has its place, and all others theirs. A directory that is given none is as it was.
+/// On a joining node: waits until every node has an id. If this one gets none, its directory is left unchanged.
 async fn join(
     config: &Config,
     dir: &Path,
@@ -205,7 +211,7 @@ async fn ask_until_complete(
     }
 }
 
-/// The first answer of any; or why there is none from each.
+/// Returns the first response from any address, or the reason that each is unreachable.
 async fn ask_all(
     addresses: &[String],
     who: &Applicant,
@@ -225,7 +231,7 @@ async fn ask_all(
     Ok(Err(unreachable.join(", ")))
 }
 
-/// Where the others reach this one: an address that a machine listens on everywhere is none.
+/// The address at which other nodes reach this one. A wildcard listen address cannot be used.
 fn own_address(config: &Config) -> Result<String, StartError> {
     let listen = config.cluster.listen;
     if config.cluster.address.is_empty() && (listen.ip().is_unspecified() || listen.port() == 0) {
@@ -235,7 +241,7 @@ fn own_address(config: &Config) -> Result<String, StartError> {
     Ok(config.cluster_address())
 }
 
-/// A directory with data or an identity has its place already.
+/// Rejects a directory that already has data or an identity.
 fn refuse_used(lock: &DataDir) -> Result<(), StartError> {
     let dir = lock.path();
     let what = match lock.known_identity()? {
@@ -247,7 +253,7 @@ fn refuse_used(lock: &DataDir) -> Result<(), StartError> {
     Err(StartError::new(format!("{} {what} already", dir.display()), "use an empty --data-dir (keys/ may be in it)"))
 }
 
-/// The key of this directory, drawn when it first asks.
+/// Returns this directory's join key, generating it on first use.
 fn known_key(dir: &Path) -> Result<(u128, Option<HistoryId>), StartError> {
     let path = dir.join(JOINING_FILE);
     let text = match std::fs::read_to_string(&path) {
@@ -267,7 +273,7 @@ fn known_key(dir: &Path) -> Result<(u128, Option<HistoryId>), StartError> {
     known.ok_or_else(|| StartError::new(format!("{} makes no sense", path.display()), "use an empty --data-dir"))
 }
 
-/// A directory stays in the cluster in which it first had a place.
+/// Records the cluster that first admitted this directory, and rejects any other.
 fn remember(dir: &Path, key: u128, known: &mut Option<HistoryId>, cluster: HistoryId) -> Result<(), StartError> {
     match *known {
         Some(known) if known == cluster => Ok(()),
@@ -293,7 +299,7 @@ fn write_joining(dir: &Path, key: u128, cluster: Option<HistoryId>) -> Result<()
     Ok(write_synced(&path, text.as_bytes()).map_err(io("write", &path))?)
 }
 
-/// With an identity these files say nothing any more.
+/// Removes the bootstrap files, which are obsolete once the identity exists.
 fn forget(dir: &Path) -> Result<(), StartError> {
     for name in [FOUNDING_FILE, JOINING_FILE] {
         let path = dir.join(name);

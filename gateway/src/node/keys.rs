@@ -1,4 +1,4 @@
-//! The node's keys: made by `--dev`, asked for otherwise.
+//! The node's key files. `--dev` generates them; otherwise they must already exist.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::{StartError, before_send, open_providers};
 use crate::auth::{KeyError, KeyFile, KeyRing, NodeTokens};
 use crate::config::{Config, RoleName, admin_key_path, token_key_path};
 
-/// The keys a configuration names, as what verifies and makes tokens.
+/// Loads the configured keys for issuing and verifying tokens.
 pub(super) fn open(config: &Config) -> Result<NodeTokens, StartError> {
     let token_key = open_one(&config.token_key_file(), config.dev)?;
     let admin_key = open_one(&config.admin_key_file(), config.dev)?;
@@ -23,7 +23,7 @@ pub(super) fn open(config: &Config) -> Result<NodeTokens, StartError> {
     Ok(NodeTokens::new(ring, config.auth.access_token_lifetime.0, config.auth.refresh_token_lifetime.0))
 }
 
-/// The same, from files that are there: none is made.
+/// Like `open`, but never creates a key file.
 pub(super) fn open_existing(config: &Config) -> Result<NodeTokens, StartError> {
     for path in [config.token_key_file(), config.admin_key_file()] {
         drop(KeyFile::load(&path)?);
@@ -31,7 +31,7 @@ pub(super) fn open_existing(config: &Config) -> Result<NodeTokens, StartError> {
     open(config)
 }
 
-/// Names the keys that all nodes of a cluster have to have in common: a token of one is good at every other.
+/// Identifies the keys that all nodes of a cluster must share, so that one node's tokens are valid on every other.
 pub(super) fn fingerprint(config: &Config) -> Result<String, StartError> {
     let ids = [config.token_key_file(), config.admin_key_file()].map(|path| KeyFile::load(&path).map(|key| key.id()));
     let [token, admin] = ids;
@@ -52,14 +52,14 @@ fn open_one(path: &Path, dev: bool) -> Result<KeyFile, StartError> {
     Ok(key)
 }
 
-/// Looks at the files a configuration names without making or changing any: certificate, keys, those of push. Keys that are not there
-/// yet are given back; everything else that would keep a node from starting is an error.
+/// Checks the files that a configuration refers to, such as certificates, keys and push credentials, without creating
+/// or changing any. Returns the key files that do not exist yet. Anything else that would prevent startup is an error.
 pub fn check_files(config: &Config) -> Result<Vec<PathBuf>, StartError> {
     if config.has_tls() {
         crate::tls::server_config(&config.tls.cert, &config.tls.key)?;
     }
     crate::tls::peer_tls(&config.cluster.tls)?;
-    // A gateway alone signs nothing.
+    // A standalone gateway signs nothing.
     if config.dev || !config.has_role(RoleName::Core) {
         return Ok(Vec::new());
     }
@@ -79,7 +79,7 @@ pub fn check_files(config: &Config) -> Result<Vec<PathBuf>, StartError> {
     Ok(missing)
 }
 
-/// Makes the two keys of dev nodes in a directory; those that exist stay.
+/// Creates a dev node's two keys in a directory, keeping any that exist.
 pub fn create_dev_keys(dir: &Path) -> Result<(), StartError> {
     for path in [token_key_path(dir), admin_key_path(dir)] {
         KeyFile::load_or_create(&path, true)?;
@@ -87,7 +87,7 @@ pub fn create_dev_keys(dir: &Path) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Makes the two keys of a node in a data directory; those that exist stay. Returns the files made.
+/// Creates a node's two keys in a data directory, keeping any that exist. Returns the files created.
 pub fn create_keys(data_dir: &Path) -> Result<Vec<PathBuf>, StartError> {
     let mut made = Vec::new();
     for path in [token_key_path(data_dir), admin_key_path(data_dir)] {

@@ -1,4 +1,4 @@
-//! Has a node keep media: the store that the configuration names, the rules over it, and the HTTP port that serves a directory.
+//! Media setup for a node: connects the configured store, the media service and, for a local directory, the HTTP port.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::config::Config;
 use crate::http::{Serving, Transfers};
 use crate::media::{self, Address, Addresses, UrlKey};
 
-/// Begins to keep media.
+/// Opens the media store and starts serving it.
 pub(super) fn keep(
     config: &Config,
     node: NodeId,
@@ -23,7 +23,7 @@ pub(super) fn keep(
     services: &Services,
     transfers: &Transfers,
 ) -> Result<(), StartError> {
-    // All nodes of a cluster have the token key in common: what follows from it, too.
+    // All nodes of a cluster share the token key, and therefore any key derived from it.
     let key = UrlKey::derived(KeyFile::load(&config.token_key_file())?.secret());
     let (clock, among): (Arc<dyn Clock>, _) = (sequencer.clock(), Arc::downgrade(sequencer));
     let addresses = move |node| among.upgrade().map_or(Address::Away, |sequencer| address_of(node, &sequencer));
@@ -43,10 +43,10 @@ pub(super) fn keep(
     Ok(())
 }
 
-/// How clients reach another node, by what it has told the others.
+/// How clients reach another node, according to its published metadata.
 fn address_of(node: NodeId, sequencer: &Sequencer) -> Address {
     match Known::of(node, sequencer) {
-        // One that has just started may not have said anything yet.
+        // A node that has just started may not have published anything yet.
         known if known.version.is_empty() || !sequencer.hears(node) => Address::Away,
         known if known.media.is_empty() => Address::Unsaid,
         known => Address::At(known.media),

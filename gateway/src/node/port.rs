@@ -1,5 +1,5 @@
-//! A port taken early and listened on late: a taken port is told before a long replay, and no client waits in a queue
-//! that nobody serves.
+//! A port that is bound early and listened on late. A port conflict is reported before a long journal replay, and no
+//! client waits in an accept queue that nobody serves.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -8,30 +8,30 @@ use tokio::net::{TcpListener, TcpSocket};
 
 use super::StartError;
 
-/// Connections the kernel completes before they are accepted: a crowd reconnects within a second of a restart.
+/// The listen backlog. Many clients reconnect within a second of a restart.
 const BACKLOG: u32 = 4096;
 
 /// A bound port.
 pub(super) struct Port {
-    /// With the number the system chose, if 0 was asked for.
+    /// The bound address. If port 0 was requested, it has the port that the system chose.
     pub addr: SocketAddr,
     key: &'static str,
     socket: TcpSocket,
 }
 
 impl Port {
-    /// Takes the port that `key` of the configuration names.
+    /// Binds `addr`, which comes from the configuration key `key`.
     pub fn bind(addr: SocketAddr, key: &'static str) -> Result<Port, StartError> {
         let refused = |error| start_error(&error, addr, key);
         let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.map_err(refused)?;
-        // A node that restarts takes its port again while connections of its former life linger.
+        // Lets a restarted node bind its port while the previous process's connections linger.
         socket.set_reuseaddr(true).map_err(refused)?;
         socket.bind(addr).map_err(refused)?;
         let addr = socket.local_addr().map_err(refused)?;
         Ok(Port { addr, key, socket })
     }
 
-    /// From now on connections are completed.
+    /// Starts listening.
     pub fn listen(self) -> Result<TcpListener, StartError> {
         let Port { addr, key, socket } = self;
         socket.listen(BACKLOG).map_err(|error| start_error(&error, addr, key))

@@ -1,4 +1,4 @@
-//! Asks every shard to commit something.
+//! Readiness probes that commit an entry on every shard.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,10 +8,10 @@ use sequencer::{Sequencer, Shard};
 
 use crate::http::{Probes, ShardProbe};
 
-/// A shard that takes longer is not one to send work to.
+/// A shard that takes longer than this is not ready.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Probes of all shards at once.
+/// Returns a function that probes all shards concurrently.
 pub(super) fn probes(sequencer: Arc<Sequencer>) -> Probes {
     Arc::new(move || {
         let shards: Vec<_> = sequencer.shards().to_vec();

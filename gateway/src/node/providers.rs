@@ -1,4 +1,4 @@
-//! The providers of push and the issuers of tokens that a configuration names, ready to be asked.
+//! Setup of the configured push providers and token issuers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,18 +10,19 @@ use sequencer::{Clock, SystemClock};
 use super::StartError;
 use crate::config::Config;
 
-/// Opens all of them: reads their keys, asks nobody.
+/// Opens all push providers. Reads their keys but makes no requests.
 pub fn open_providers(config: &Config) -> Result<Providers, StartError> {
     open(&config.push.providers, config)
 }
 
-/// Those that devices of this node's users may name. In development one is the node's own log.
+/// The providers that devices may register with. In dev mode, one of them writes to the node's log.
 pub(super) fn providers(config: &Config) -> Result<Providers, StartError> {
     let configured = open_providers(config)?;
     Ok(if config.dev { configured.or(InLog::NAME, Arc::new(InLog)) } else { configured })
 }
 
-/// Opens one, so that what is wrong with others does not keep anybody from trying it; `None`: there is no such provider.
+/// Opens a single provider, so that it can be tested even if others are misconfigured. Returns `None` if there is no
+/// such provider.
 pub fn open_provider(config: &Config, name: &str) -> Result<Option<Providers>, StartError> {
     let one = config.push.providers.get_key_value(name);
     one.map(|(name, options)| open(&BTreeMap::from([(name.clone(), options.clone())]), config)).transpose()
@@ -32,7 +33,7 @@ fn open(configured: &BTreeMap<String, ProviderOptions>, config: &Config) -> Resu
     opened.map_err(|error| StartError::new(error.to_string(), "correct the configuration"))
 }
 
-/// Opens the issuers whose users sign in here: reads what is in files, asks nobody.
+/// Opens the external token issuers. Reads their files but makes no requests.
 pub(super) fn open_issuers(config: &Config, clock: Arc<dyn Clock>) -> Result<Issuers, StartError> {
     let opened = Issuers::open(&config.auth.issuers, &config.limits, clock);
     opened.map_err(|error| StartError::new(error.to_string(), "correct the configuration"))

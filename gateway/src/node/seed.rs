@@ -1,6 +1,6 @@
-//! What a dev node begins with: three accounts everybody knows, and a group they share.
+//! Seed data for a dev node: three well-known accounts and a group they share.
 //!
-//! What always holds: seeding twice is seeding once.
+//! Invariant: seeding is idempotent.
 
 use fanout::service::Services;
 use fanout::{Code, Fault};
@@ -11,12 +11,14 @@ pub const DEMO_ACCOUNTS: [(&str, &str); 3] = [("alice", "alice-demo"), ("bob", "
 /// The name of the group they share.
 pub const DEMO_GROUP: &str = "welcome";
 
-/// Where the group is looked for; further down the list it is asked for again, which changes nothing.
+/// Number of conversations searched for the group. If it is further down the list it is created again, which is a
+/// no-op.
 const LISTED: usize = 100;
-/// Requests of the seed are always the same ones, so that repeating them changes nothing.
+/// Base of the seed's fixed request ids, which make its requests idempotent.
 const REQUEST: u128 = 0x0000_0000_0000_7000_8000_5eed_5eed_0000;
 
-/// Makes what is missing, and proposes nothing when nothing is: a full disk must not keep a node from serving reads.
+/// Creates whatever is missing. Writes nothing if all of it exists, so a full disk cannot stop a node from serving
+/// reads.
 pub(super) async fn seed(services: &Services) -> Result<(), Fault> {
     let mut users = Vec::new();
     for (n, (name, password)) in (1..).zip(DEMO_ACCOUNTS) {

@@ -1,13 +1,14 @@
-//! Whether a disk has room for a new node: told before anything is laid out, in figures.
+//! The free space check for a new node. It runs before any data is written, and reports the required and available
+//! sizes.
 
 use super::StartError;
 use crate::config::{Config, Size};
 
-/// A new node needs its active journal file and the reserve; one that has data starts with less, to serve reads.
+/// Requires room for the active journal file and its reserve. A node that has data may start with less, to serve reads.
 pub(super) fn require_room_for_a_new_node(config: &Config) -> Result<(), StartError> {
     let needed = config.journal.file_bytes.0.saturating_mul(1 + config.journal.reserve_files as u64);
     let Ok(disk) = rustix::fs::statvfs(&config.data_dir) else {
-        // A file system that does not say has to be tried.
+        // If the file system does not report its free space, try anyway.
         return Ok(());
     };
     let available = disk.f_bavail.saturating_mul(disk.f_frsize);

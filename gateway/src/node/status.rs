@@ -1,6 +1,7 @@
-//! What a node tells of itself, at `/status`.
+//! The source of a node's `/status` page.
 //!
-//! What always holds: there is an answer from the beginning, also before there are shards; whoever asks keeps nothing running.
+//! Invariants: the page is available from the start, even before the shards are open. A status request does not keep
+//! the node alive.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
@@ -15,7 +16,7 @@ use crate::data_dir::Identity;
 use crate::http::{self, MemoryStatus, Status, StatusQuery};
 use crate::link::Gateways;
 
-/// What `/status` is made from: words at once, figures as soon as there are shards.
+/// The data behind `/status`. Static fields are available immediately, and metrics once the shards are open.
 pub(super) struct StatusSource {
     words: Status,
     began: Instant,
@@ -52,7 +53,7 @@ impl StatusSource {
         StatusSource { words, began: Instant::now(), parts: OnceLock::new() }
     }
 
-    /// From now on there are figures.
+    /// Makes the running node's metrics available.
     pub fn running(&self, parts: &Arc<Parts>) {
         let _ = self.parts.set(Arc::downgrade(parts));
     }

@@ -1,4 +1,4 @@
-//! How webhooks reach their receivers: by the same signed requests as pushes to a server of one's own.
+//! HTTP delivery of webhooks. It uses the same signed requests as push notifications sent to the operator's own server.
 
 use std::sync::Arc;
 
@@ -14,21 +14,22 @@ use super::StartError;
 use crate::config::Config;
 use crate::wire::told;
 
-/// The ways to all receivers.
+/// The HTTP clients for all webhook receivers.
 pub(super) struct Receivers {
-    /// Whether one may be the node's own log.
+    /// Whether a receiver may be the node's own log.
     dev: bool,
-    /// Nobody is needed who can be trusted until there is a webhook.
+    /// An error here, such as missing root certificates, matters only once a webhook exists.
     caller: Result<Caller, String>,
-    /// For addresses that users name; `None`: these may be any.
+    /// The client for user-supplied URLs, restricted to public addresses. `None` if they are unrestricted.
     public: Option<Result<Caller, String>>,
 }
 
 impl Receivers {
-    /// Reads whose certificates are good; asks nobody.
+    /// Loads the trusted certificates. Makes no requests.
     pub fn open(config: &Config, clock: Arc<dyn Clock>) -> Result<Receivers, StartError> {
         let ca_file = &config.webhook.ca_file;
-        // What is told is bounded by the messages in it: one that is too long for a request would be tried for ever.
+        // An event is already bounded by its messages. With a size limit here, an oversized one would be retried
+        // forever.
         let bounds = Bounds { request_bytes: usize::MAX, ..Bounds::from(&config.limits) };
         let public = (!config.webhook.bots_reach_private_addresses)
             .then(|| Caller::open_to_public("webhook", ca_file, bounds, clock.clone()));

@@ -62,7 +62,8 @@ pub(super) async fn sessions(core: &LocalCore, caller: Caller) -> Answer {
     Ok(encode(&proto::SessionList { sessions: open.into_iter().map(session).collect() }))
 }
 
-/// A user who knows the old password keeps the session he does it in; an administrator needs none, and leaves none.
+/// A user must give the old password, and keeps their current session. An administrator needs no password, and ends all
+/// of the user's sessions.
 pub(super) async fn change_password(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let proto::ChangePassword { old, new, user } = parse(body)?;
     let accounts = &core.services().accounts;
@@ -83,13 +84,13 @@ pub(super) async fn delete(core: &LocalCore, caller: Caller, body: Bytes) -> Ans
     Ok(BytesMut::new())
 }
 
-/// Whether it is the user's password, or a token by which he signs in: who has none shows the other.
+/// Checks that `given` is the user's password or, for users without one, a token from their external issuer.
 async fn check_credentials(core: &LocalCore, user: UserId, given: &str) -> Result<(), Fault> {
     let accounts = &core.services().accounts;
     match accounts.check_password(user, given).await {
         Err(fault) if fault.code == Code::BadCredentials => match core.issuers().identify(given).await {
             Ok(identity) => accounts.check_identity(user, &identity).await,
-            // It is a token of an issuer, and nobody can say now whether it is good.
+            // It is an issuer's token, but cannot be verified right now.
             Err(later) if later.code == Code::Busy => Err(later),
             Err(_) => Err(fault),
         },

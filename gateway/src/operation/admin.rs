@@ -1,4 +1,4 @@
-//! Administration, and the probe that everybody signed in may make.
+//! Admin operations, and the probe that any signed-in user may run.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,9 +15,9 @@ use crate::core::LocalCore;
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto};
 
-/// Tokens minted in one request: 1,000 of them fill an answer.
+/// Maximum number of tokens minted per request. 1,000 fill a response.
 pub(crate) const MINT_MAX: usize = 1000;
-/// How long a minted token lasts when the request does not say.
+/// Default lifetime of a minted token.
 const MINTED_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
 pub(super) async fn import_users(core: &LocalCore, body: Bytes) -> Answer {
@@ -32,7 +32,7 @@ pub(super) async fn import_users(core: &LocalCore, body: Bytes) -> Answer {
     Ok(encode(&proto::ImportedUsers { users: users.map(convert::user_ref).collect(), refusals }))
 }
 
-/// An account, once it is bound to who its user is for an issuer, if that is said.
+/// Binds a created account to an external identity, if the request gives one.
 async fn bound(core: &LocalCore, made: Result<UserId, Fault>, asked: &proto::ImportUser) -> Result<UserId, Fault> {
     let user = made?;
     if !(asked.issuer.is_empty() && asked.subject.is_empty()) {
@@ -65,7 +65,7 @@ pub(super) async fn list_shards(core: &LocalCore, body: Bytes) -> Answer {
         let figures = if request.digest { shard.status_with_digest()? } else { shard.status() };
         Ok(convert::shard_info(&figures))
     };
-    // A digest takes seconds on a large node: not on a worker that serves connections.
+    // A digest takes seconds on a large node, so keep it off the workers that serve connections.
     let infos = move || listed.iter().map(figures).collect::<Result<_, sequencer::Error>>();
     let shards = tokio::task::spawn_blocking(infos).await;
     let shards = shards.map_err(|_| Fault::new(Code::Internal, "the node is stopping"))??;
@@ -85,7 +85,7 @@ pub(super) async fn seal_shards(core: &LocalCore, body: Bytes) -> Answer {
     Ok(encode(&proto::SealedShards { shards: sealed.into_iter().collect::<Result<_, Fault>>()? }))
 }
 
-/// Seals one shard; states what lies in its segments then.
+/// Seals one shard and returns a summary of its segments.
 async fn seal_one(shard: &Shard) -> Result<proto::SealedShard, Fault> {
     let began = Instant::now();
     let seals = shard.seal().await.map_err(not_sealed)?;
@@ -93,7 +93,7 @@ async fn seal_one(shard: &Shard) -> Result<proto::SealedShard, Fault> {
     Ok(convert::sealed_shard(sealed.manifest(), seals, began.elapsed()))
 }
 
-/// Administrators are told what file it is, too.
+/// Converts a seal error, keeping details such as the file name, since the caller is an administrator.
 pub(super) fn not_sealed(error: sequencer::Error) -> Fault {
     match error {
         sequencer::Error::CannotSeal { .. } => Fault::new(Code::Internal, error.to_string()),
@@ -101,7 +101,7 @@ pub(super) fn not_sealed(error: sequencer::Error) -> Fault {
     }
 }
 
-/// All shards commit something at once; then one alone, which is what a lone send waits for.
+/// Times a commit on all shards concurrently, then on one shard alone, which is the latency of an isolated send.
 pub(super) async fn probe(core: &LocalCore) -> Answer {
     let shards = core.sequencer().shards();
     let took = join_all(shards.iter().map(|shard| probe_one(shard))).await;

@@ -1,4 +1,4 @@
-//! Bots and their keys, for their owners and for administrators.
+//! Handlers for managing bots and their API keys, used by bot owners and administrators.
 
 use bytes::{Bytes, BytesMut};
 use fanout::service::BotView;
@@ -13,7 +13,7 @@ use crate::session::Role;
 use crate::wire::scope::Scopes;
 use crate::wire::{convert, proto};
 
-/// Administrators, who have no account, say for whom.
+/// The owner that a request applies to. Administrators have no account, so they name one.
 fn owner(caller: Caller, user: u64) -> UserId {
     if caller.role == Role::Admin { UserId(user) } else { caller.user }
 }
@@ -57,14 +57,15 @@ pub(super) async fn revoke_key(core: &LocalCore, caller: Caller, body: Bytes) ->
     Ok(BytesMut::new())
 }
 
-/// A token for who shows a key. Whoever shows the key itself gets it without asking: his gateway does.
+/// Exchanges an API key for a token. When a client presents the key itself, its gateway makes this request on its
+/// behalf.
 pub(super) async fn login(core: &LocalCore, body: Bytes) -> Answer {
     let request: proto::BotLogin = parse(body)?;
     let grant = core.services().bots.sign_in(&request.api_key).await?;
     Ok(encode(&convert::tokens(core.tokens().for_key(&grant, core.now()))))
 }
 
-/// Another server hears what is said to a bot, or does so no more.
+/// Sets or removes the webhook that receives messages sent to a bot.
 pub(super) async fn set_webhook(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let proto::SetBotWebhook { bot, url, secret } = parse(body)?;
     let bot = core.services().bots.seen_by(caller.user, UserId(bot)).await?.user;
@@ -91,7 +92,7 @@ pub(super) async fn replay(core: &LocalCore, caller: Caller, body: Bytes) -> Ans
     Ok(BytesMut::new())
 }
 
-/// Without what tells a key from another.
+/// Converts a bot for a response, leaving out the data that verifies its keys.
 fn bot(core: &LocalCore, view: BotView) -> proto::Bot {
     let key = |key: BotKey| proto::BotKey {
         key: key.key,

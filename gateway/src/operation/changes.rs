@@ -1,4 +1,4 @@
-//! Editing messages, reacting to them, and asking what became of them.
+//! Handlers for edits and reactions, and for listing a message's versions and reactions.
 
 use bytes::{Bytes, BytesMut};
 use logstore::id::{ConversationId, SeqId, UserId};

@@ -1,8 +1,10 @@
-//! What an administrator asks of the whole cluster. The node that is asked asks the others, each with a limit: one that does not answer
-//! is shown as such.
+//! Cluster-wide admin operations, and requests between nodes.
+//!
+//! The node that receives a request queries the others, each with a timeout. A node that does not respond is reported
+//! as unreachable.
 //!
 //! ```text
-//! a node's question   operation u16 (little-endian, as in a frame's header) | its body, with `here_only` set
+//! request to a node   operation u16 (little-endian, as in a frame's header) | its body, with `here_only` set
 //! ```
 
 use std::sync::{Arc, Weak};
@@ -23,12 +25,12 @@ use crate::known_gateway;
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto};
 
-/// A node that answers at all answers in some milliseconds.
+/// Timeout for a node's status report. A working node responds in milliseconds.
 const LOOK_LIMIT: Duration = Duration::from_secs(2);
-/// What is asked of all nodes for a client's sake does not wait longer for one that is gone.
+/// Timeout per node when a client's request is fanned out to all nodes.
 const OTHERS_LIMIT: Duration = Duration::from_millis(500);
 
-/// Answers other nodes from now on, as long as the core is there.
+/// Starts answering requests from other nodes, for as long as the core exists.
 pub(crate) fn answer_nodes(core: &Arc<LocalCore>) {
     let here = Arc::downgrade(core);
     let answers = move |question| answer_node(here.clone(), question).boxed();
@@ -65,7 +67,7 @@ async fn ask<T: Message + Default>(
     T::decode(answer).map_err(|error| format!("its answer does not decode: {error}"))
 }
 
-/// What the other nodes answer, those that do in time.
+/// Sends a request to all other nodes, and returns the responses that arrive in time.
 pub(super) async fn ask_others<T: Message + Default>(
     core: &LocalCore,
     operation: Operation,
@@ -74,7 +76,7 @@ pub(super) async fn ask_others<T: Message + Default>(
     ask_each(core, operation, body).await.into_iter().filter_map(|(_, answer)| answer).collect()
 }
 
-/// The same of each; `None`: it does not answer in time.
+/// Like `ask_others`, with one result per node. `None` means that it did not respond in time.
 pub(super) async fn ask_each<T: Message + Default>(
     core: &LocalCore,
     operation: Operation,
@@ -125,7 +127,7 @@ async fn look_at(core: &LocalCore, ClusterNode { node, address, .. }: ClusterNod
     let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {} s", LOOK_LIMIT.as_secs())));
     match answer.map(|report| report.nodes.into_iter().next()) {
         Ok(Some(mut report)) => {
-            // Its clock was read half way between question and answer.
+            // Assume that its clock was read halfway between request and response.
             let half_way_ms = began_ms + began.elapsed().as_millis() as u64 / 2;
             report.clock_ahead_ms = report.now_ms.wrapping_sub(half_way_ms) as i64;
             proto::NodeReport { node: node.0, address, ..report }
@@ -138,7 +140,7 @@ async fn look_at(core: &LocalCore, ClusterNode { node, address, .. }: ClusterNod
     }
 }
 
-/// A lead that is to move.
+/// A planned leadership transfer.
 struct Move {
     shard: Arc<Shard>,
     from: NodeId,
@@ -153,7 +155,7 @@ pub(super) async fn transfer(core: &LocalCore, body: Bytes) -> Answer {
     Ok(encode(&proto::TransferredLeads { leads }))
 }
 
-/// The other nodes that answer.
+/// The reachable nodes other than `from`.
 async fn heirs(core: &LocalCore, from: NodeId) -> Vec<NodeId> {
     let others = core.sequencer().nodes().into_iter().filter(|other| other.node != from);
     let answers = others.map(async |other| {
@@ -164,7 +166,7 @@ async fn heirs(core: &LocalCore, from: NodeId) -> Vec<NodeId> {
     join_all(answers).await.into_iter().flatten().collect()
 }
 
-/// What a request means now: each lead goes to the next of `heirs`.
+/// Plans the transfers for a request, assigning shards to `heirs` round-robin.
 fn moves(core: &LocalCore, request: &proto::TransferLeads, heirs: &[NodeId]) -> Result<Vec<Move>, Fault> {
     let sequencer = core.sequencer();
     let nodes: Vec<NodeId> = sequencer.nodes().into_iter().map(|one| one.node).collect();
@@ -192,7 +194,7 @@ fn shard_of(core: &LocalCore, number: u32) -> Result<Arc<Shard>, Fault> {
     shard.cloned().ok_or_else(|| Fault::new(Code::BadField, format!("no shard {number}")))
 }
 
-/// Who leads hands over: this node, or another one that is asked to.
+/// Runs a transfer on the current leader, forwarding the request if that is another node.
 async fn carry_out(core: &LocalCore, Move { shard, from, to }: Move, here_only: bool) -> proto::TransferredLead {
     let lead =
         proto::TransferredLead { shard: convert::slot(shard.id()), from: from.0, to: to.0, ..Default::default() };

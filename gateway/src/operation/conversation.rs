@@ -1,4 +1,4 @@
-//! The conversation list, opening 1:1s, and what users keep of conversations for themselves.
+//! Handlers for the conversation list, opening 1:1s, and per-user conversation settings.
 
 use bytes::Bytes;
 use fanout::{Code, Fault};
@@ -11,7 +11,7 @@ use crate::core::LocalCore;
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto};
 
-/// Conversations in a page when the client does not say: a screen or two.
+/// Default number of conversations per page: a screen or two.
 const PAGE: usize = 50;
 
 pub(super) async fn open_direct(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
@@ -19,7 +19,7 @@ pub(super) async fn open_direct(core: &LocalCore, caller: Caller, body: Bytes) -
     let peer = peer(core, request).await?;
     let mut summary = core.services().conversations.open_direct(caller.user, peer).await?;
     if caller.role.check(Operation::History).is_err() {
-        // Who may write and not read is told where to write.
+        // A caller who may write but not read gets the conversation without its last record.
         summary.last = None;
     }
     Ok(encode(&convert::conversation(&summary)))
@@ -88,7 +88,7 @@ pub(super) async fn hide(core: &LocalCore, caller: Caller, body: Bytes) -> Answe
     Ok(encode(&proto::KeptReply {}))
 }
 
-/// How many items a page has: as asked, or the default, and never more than the limit.
+/// The page size: the requested one, or the default if that is 0, capped at `most`.
 pub(super) fn page(asked: u32, default: usize, most: u64) -> usize {
     let wanted = if asked == 0 { default } else { asked as usize };
     wanted.min(most as usize)

@@ -1,4 +1,4 @@
-//! A user's connected devices, wherever they are connected.
+//! Handlers for a user's devices, across all nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub(super) async fn remove(core: &LocalCore, caller: Caller, body: Bytes) -> Ans
     Ok(BytesMut::new())
 }
 
-/// Administrators name somebody; everybody else asks for himself.
+/// The user that a request applies to. Only administrators may name someone else.
 fn whose(caller: Caller, user: u64) -> Result<UserId, Fault> {
     match (user, caller.role) {
         (0, _) => Ok(caller.user),
@@ -68,7 +68,7 @@ fn here(core: &LocalCore, user: UserId) -> Vec<proto::Device> {
     core.tails().presences().devices_of(user).iter().map(convert::device).collect()
 }
 
-/// Another node asks for those that are connected here.
+/// Answers another node's request for the devices connected here.
 pub(super) fn list_here(core: &LocalCore, question: Bytes) -> Answer {
     let question: proto::ListDevices = parse(question)?;
     Ok(encode(&proto::DeviceList { devices: here(core, UserId(question.user)), woken: Vec::new() }))
@@ -90,7 +90,7 @@ async fn close_everywhere(core: &LocalCore, request: &proto::CloseDevices) -> u3
     close_some(core, request) + others.iter().map(|answer| answer.closed).sum::<u32>()
 }
 
-/// Another node closes those that are connected here.
+/// Handles another node's request to close devices connected here.
 pub(super) fn close_here(core: &LocalCore, question: Bytes) -> Answer {
     Ok(encode(&proto::ClosedDevices { closed: close_some(core, &parse(question)?) }))
 }
@@ -104,7 +104,7 @@ fn close_some(core: &LocalCore, request: &proto::CloseDevices) -> u32 {
     };
     for device in &closing {
         core.tails().tell_device(device, &Hint::Leave(why.clone()));
-        // It may take its time to read why; nobody is there any more.
+        // Mark it offline now, because the client may be slow to read the close reason.
         core.tails().presences().go(UserId(request.user), device.gateway, device.connection, core.now());
     }
     closing.len() as u32
@@ -119,9 +119,9 @@ fn is_meant(request: &proto::CloseDevices, device: &Device) -> bool {
     }
 }
 
-/// A device has come: only so many may be connected, of each class and of all, and the newest stay.
+/// Enforces the device limits, per class and in total, after a device connects. The newest devices are kept.
 pub(crate) async fn make_room(core: Arc<LocalCore>, user: UserId) {
-    // Others may be on their way to where they are known.
+    // Other devices' registrations may still be in flight.
     tokio::time::sleep(SETTLES).await;
     let newest_first = of_all_nodes(&core, user).await.into_iter().rev();
     let devices: Vec<Device> = newest_first.map(|device| convert::device_of(device, GatewayId(0))).collect();
@@ -131,8 +131,8 @@ pub(crate) async fn make_room(core: Arc<LocalCore>, user: UserId) {
     }
 }
 
-/// Whether a user may have fewer devices than one gateway takes connections of his. Else all are kept, and no node is asked for them whenever
-/// somebody connects.
+/// Whether any device limit is below a gateway's limit on connections per user. If not, all devices are kept, and the
+/// other nodes need not be queried on every connect.
 pub(crate) fn are_counted(limits: &Limits) -> bool {
     let classes = [DeviceClass::Other, DeviceClass::Phone, DeviceClass::Tablet, DeviceClass::Desktop, DeviceClass::Web];
     let least = classes.iter().map(|class| most_of(*class, limits)).fold(limits.user_devices, u64::min);
@@ -150,7 +150,8 @@ fn most_of(class: DeviceClass, limits: &Limits) -> u64 {
     of_class.min(limits.class_devices)
 }
 
-/// Those that give way, each with the limit that it is above. A device that has connected again is still one, if it has a name.
+/// Returns the connections to close, each with the limit it exceeds. A named device that has reconnected counts only
+/// once.
 fn too_many(newest_first: &[Device], limits: &Limits) -> Vec<(ConnectionId, u64)> {
     let (mut kept, mut closing) = (Vec::<&Device>::new(), Vec::new());
     for device in newest_first {
@@ -166,7 +167,7 @@ fn too_many(newest_first: &[Device], limits: &Limits) -> Vec<(ConnectionId, u64)
     closing
 }
 
-/// Two devices that come at once at two nodes see each other then.
+/// Long enough for two devices that connect to two nodes at once to see each other.
 const SETTLES: Duration = Duration::from_millis(200);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Exports, for administrators: a cut of all shards, and the files of it piece by piece.
+//! Admin handlers for exports: a consistent snapshot of all shards, whose files are read in chunks.
 
 use std::sync::Arc;
 
@@ -12,12 +12,12 @@ use crate::core::LocalCore;
 use crate::core::exports::{Content, log_time};
 use crate::wire::{convert, proto};
 
-/// Bytes of a file in one answer.
+/// Maximum bytes of a file per response.
 const PIECE_BYTES_MAX: usize = ANSWER_BYTES_MAX / 2;
-/// Files listed in one answer: some 100 bytes each.
+/// Maximum number of files listed per response, at about 100 bytes each.
 const FILES_MAX: usize = 4096;
 
-/// Cuts all shards; the answer comes when every shard has its Seal, before the segments are made.
+/// Takes a snapshot of all shards. Responds once every shard has its `Seal`, before the segments are written.
 pub(super) async fn open(core: &LocalCore, body: Bytes) -> Answer {
     let proto::OpenExport { every_shard } = parse(body)?;
     let exports = core.exports().clone();
@@ -34,7 +34,7 @@ pub(super) async fn open(core: &LocalCore, body: Bytes) -> Answer {
     }
 }
 
-/// What an export holds, once its segments are made.
+/// Lists an export's contents, once its segments are written.
 pub(super) fn list(core: &LocalCore, body: Bytes) -> Answer {
     let request: proto::ListExport = parse(body)?;
     let Some(content) = core.exports().content(request.export)? else {
@@ -61,7 +61,7 @@ fn shards(content: &Content) -> Vec<proto::ExportShard> {
     content.sets.iter().map(of).collect()
 }
 
-/// A piece of a file.
+/// Reads a chunk of a file.
 pub(super) async fn read(core: &LocalCore, body: Bytes) -> Answer {
     let request: proto::ReadExport = parse(body)?;
     let content = core.exports().content(request.export)?;
@@ -72,7 +72,7 @@ pub(super) async fn read(core: &LocalCore, body: Bytes) -> Answer {
     Ok(encode(&proto::ExportPiece { bytes: bytes.into() }))
 }
 
-/// Entries of a shard's log, as long as the journal has them.
+/// Reads entries of a shard's log, if the journal still has them.
 pub(super) async fn entries(core: &LocalCore, body: Bytes) -> Answer {
     let request: proto::ReadEntries = parse(body)?;
     let id = u16::try_from(request.shard).ok().map(ShardId);
@@ -95,7 +95,7 @@ fn entry(entry: Entry) -> proto::LogEntry {
     proto::LogEntry { term: entry.id.term.0, kind, payload: entry.payload }
 }
 
-/// Lets go of an export.
+/// Releases an export.
 pub(super) fn close(core: &LocalCore, body: Bytes) -> Answer {
     let request: proto::CloseExport = parse(body)?;
     core.exports().close(request.export);

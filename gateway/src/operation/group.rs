@@ -9,7 +9,7 @@ use crate::connection::Caller;
 use crate::core::LocalCore;
 use crate::wire::{convert, proto};
 
-/// Members in a page, asked or not: 20 KiB of answer.
+/// Default and maximum number of members per page: about 20 KiB.
 const PAGE: usize = 1000;
 
 pub(super) async fn create(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {

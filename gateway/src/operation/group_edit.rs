@@ -1,4 +1,4 @@
-//! What a group says, who may join it, and its end.
+//! Handlers for a group's settings, announcements, invitations and join requests, and for dissolving it.
 
 use bytes::Bytes;
 use fanout::{Code, Fault};
@@ -133,7 +133,7 @@ async fn edit(core: &LocalCore, caller: Caller, (group, id): (&Bytes, &Bytes), w
     Ok(reply(group, seq, if seq == SeqId(0) { Vec::new() } else { changed }))
 }
 
-/// Who is a member by the record that is answered.
+/// The users who became members through the returned record.
 fn joined(caller: Caller, seq: SeqId, is_in: bool) -> Vec<UserId> {
     if is_in && seq != SeqId(0) { vec![caller.user] } else { Vec::new() }
 }

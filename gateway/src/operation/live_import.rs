@@ -1,4 +1,4 @@
-//! Importing into this cluster, for administrators: steps as the log takes them, and a look at what is there.
+//! Admin handlers for live import: applying steps encoded as log commands, and checking what already exists.
 
 use bytes::Bytes;
 use fanout::{Code, Fault};
@@ -10,7 +10,7 @@ use crate::core::LocalCore;
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto};
 
-/// Looked at in one request: an answer holds ten times as many.
+/// Maximum number of items per lookup. A response has room for ten times as many.
 pub(crate) const LOOK_MAX: usize = 1000;
 
 pub(super) async fn take(core: &LocalCore, body: Bytes) -> Answer {
@@ -21,7 +21,7 @@ pub(super) async fn take(core: &LocalCore, body: Bytes) -> Answer {
     Ok(encode(&proto::ImportedSteps { refusals: refusals(Operation::ImportSteps, refused) }))
 }
 
-/// Steps of an import, and nothing else that the log takes.
+/// Decodes a batch, rejecting any command that is not an import step.
 fn steps(batch: &Bytes) -> Result<Vec<Import>, Fault> {
     let bad = |what: String| Fault::new(Code::BadField, what);
     let batch = Batch::decode(batch).map_err(|at| bad(format!("batch: byte {}: {}", at.offset, at.what)))?;

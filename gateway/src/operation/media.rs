@@ -1,4 +1,4 @@
-//! Uploads and downloads: what a client does next, signed for it.
+//! Handlers for uploads and downloads. They return a signed HTTP request for the client to make.
 
 use bytes::Bytes;
 use fanout::media_store::SignedRequest;

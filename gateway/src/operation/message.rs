@@ -1,4 +1,4 @@
-//! Reading messages, and sending on what was read; sending has its own way ([`crate::connection`]).
+//! Handlers for reading and forwarding messages. Sending has its own path ([`crate::connection`]).
 
 use bytes::{Bytes, BytesMut};
 use fanout::service::{Forward, HistoryPage, HistoryQuery};
@@ -11,9 +11,9 @@ use crate::connection::Caller;
 use crate::core::LocalCore;
 use crate::wire::{convert, proto, record};
 
-/// Records in a page of history when the client does not say: some screens.
+/// Default number of records per page of history: a few screens.
 pub(super) const PAGE: usize = 100;
-/// A page ends soon after this many bytes, so that it fits a frame with its largest record.
+/// Target size of a page. It leaves room in the frame for one more record of the largest size.
 const PAGE_BYTES: usize = 512 << 10;
 
 pub(super) async fn history(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
@@ -42,7 +42,7 @@ pub(super) async fn forward(core: &LocalCore, caller: Caller, body: Bytes) -> An
     Ok(encode(&proto::ForwardReply { seq_id: place.0 }))
 }
 
-/// Writes as much of a page as a frame takes, and where the rest begins.
+/// Encodes as much of a page as fits in a frame, and the seq_id at which the rest begins.
 pub(super) fn encode_page(page: &HistoryPage) -> BytesMut {
     let (mut out, mut next_from) = (BytesMut::new(), page.next_from);
     for stored in &page.records {

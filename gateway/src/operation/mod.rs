@@ -1,7 +1,8 @@
-//! From an operation's code to a service call, and from its result to an encoded answer: a core's side.
+//! Operation dispatch on the core: maps an operation code to a service call, and encodes the result.
 //!
-//! One table ([`answer`], and [`answer_now`] for what need not wait); the rules themselves are the services'. `hello`, `ping`
-//! and `message.send` do not come here: two are the connection's affair, the third is most of the work and has its own way.
+//! The dispatch table is [`answer`], with [`answer_now`] for requests that need not wait. Business rules live in the
+//! services. `hello` and `ping` are handled by the connection, and `message.send`, which is most of the load, has its
+//! own path.
 
 mod account;
 mod admin;
@@ -37,7 +38,7 @@ use crate::wire::frame::{HEADER_BYTES, SERVER_FRAME_BYTES_MAX};
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto};
 
-/// Body of an answer that every client takes.
+/// Maximum size of a response body that every client accepts.
 pub(crate) const ANSWER_BYTES_MAX: usize = SERVER_FRAME_BYTES_MAX - HEADER_BYTES;
 
 pub(crate) use admin::MINT_MAX;
@@ -49,8 +50,10 @@ pub(crate) use watching::keep_watches;
 
 type Answer = Result<BytesMut, Fault>;
 
-/// Answers what needs no waiting, on the connection's own task and so in its order; `None`: it waits, for what is not in memory too,
-/// and gets a task of its own. What such an operation has done by then it may do again.
+/// Answers a request that needs no waiting, on the connection's task and therefore in order.
+///
+/// Returns `None` if the request must wait, including for data that is not in memory. It is then run again on its own
+/// task, so any work done here must be safe to repeat.
 pub(crate) fn answer_now(core: &LocalCore, caller: Caller, operation: Operation, body: &Bytes) -> Option<Answer> {
     if let Err(fault) = read_only::check(core, operation) {
         return Some(Err(fault));
@@ -64,7 +67,7 @@ pub(crate) fn answer_now(core: &LocalCore, caller: Caller, operation: Operation,
     answer.map(|answer| answer.map_err(|fault| operation.told(fault)))
 }
 
-/// Answers an operation that waits.
+/// Answers a request that may wait.
 pub(crate) async fn answer(core: &LocalCore, caller: Caller, operation: Operation, body: Bytes) -> Answer {
     read_only::check(core, operation)?;
     let answer = read_only::answered(core, answer_any(core, caller, operation, body).await);
@@ -197,18 +200,18 @@ fn unknown(operation: Operation) -> Fault {
     Fault::new(Code::UnknownOperation, format!("{} is not asked for", operation.name()))
 }
 
-/// What an answer says of the items of its request that are refused, each at its position.
+/// Encodes the refused items of a batch request, each with its position.
 fn refusals<'a>(operation: Operation, refused: impl IntoIterator<Item = (u32, &'a Fault)>) -> Vec<proto::SendRefusal> {
     let refused = refused.into_iter().map(|(position, fault)| (position, operation.told(fault.clone())));
     refused.map(|(position, fault)| convert::refusal(position, &fault)).collect()
 }
 
-/// Reads a request.
+/// Decodes a request.
 pub(crate) fn parse<T: Message + Default>(body: Bytes) -> Result<T, Fault> {
     T::decode(body).map_err(|error| Fault::new(Code::BadBody, error.to_string()))
 }
 
-/// Writes an answer.
+/// Encodes a response.
 pub(crate) fn encode(body: &impl Message) -> BytesMut {
     let mut out = BytesMut::with_capacity(body.encoded_len());
     body.encode_raw(&mut out);

@@ -1,4 +1,4 @@
-//! Profiles, friends, who is blocked, who may write and who sees, signals.
+//! Handlers for profiles, friends, blocking, privacy policies and signals.
 
 use bytes::{Bytes, BytesMut};
 use fanout::service::{Card, ContactPage, ContactView, HistoryQuery, WantedContacts};
@@ -78,7 +78,7 @@ pub(super) async fn contacts(core: &LocalCore, caller: Caller, blocked: bool, bo
     }))
 }
 
-/// Sets who may write to the caller and who sees whether he is there, as far as that is said, and tells both.
+/// Sets who may write to the caller and who may see their presence, for whichever is given. Returns both settings.
 pub(super) async fn policy(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let request: proto::FriendPolicy = parse(body)?;
     let (writers, viewers) = policy::said(&request)?;
@@ -90,7 +90,7 @@ pub(super) async fn policy(core: &LocalCore, caller: Caller, body: Bytes) -> Ans
         relations.set_seen_by(caller.user, viewers).await?;
     }
     let (write, see) = relations.policy(caller.user).await?;
-    // What was said just now may not have come to this replica yet.
+    // The change just made may not have reached this replica yet.
     Ok(encode(&policy::body((writers.or(Some(write)), viewers.or(Some(see))))))
 }
 
@@ -101,8 +101,8 @@ pub(super) async fn signal(core: &LocalCore, caller: Caller, body: Bytes) -> Ans
     Ok(encode(&proto::SignalReply { seq_id: seq.0 }))
 }
 
-/// A page of the caller's system log, which is not there before something was told. Its fields are those of a page of history, and how much
-/// waits for an answer.
+/// Returns a page of the caller's system log, which does not exist until its first signal. The response has the fields
+/// of a history page, plus counts of pending requests and invitations.
 pub(super) async fn signals(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let request: proto::ListSignals = parse(body)?;
     let from = match request.from_seq {

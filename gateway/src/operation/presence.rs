@@ -1,7 +1,11 @@
-//! Who is there, and who is writing: asked of all nodes, told by all nodes, kept by none beyond its own devices.
+//! Presence and typing indicators. Each node stores only its own devices' presence, so queries and changes go to all
+//! nodes.
 //!
-//! What always holds: nobody learns of the presence of somebody who is no friend and has no 1:1 with him, or who does not let him; whoever watches is
-//! told within about a second, within three that somebody has gone, and only what has changed.
+//! Invariants:
+//!
+//! - A user's presence is visible only to friends and users who have a 1:1 with them, and only if their policy allows
+//!   it.
+//! - Watchers are sent only changes: within about a second, or within three seconds when a user goes offline.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -22,11 +26,11 @@ use crate::core::LocalCore;
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto};
 
-/// Changes of so long are told together.
+/// Changes are batched over this interval.
 const TELL_EVERY: Duration = Duration::from_secs(1);
-/// Users in one question to another node.
+/// Maximum number of users per request to another node.
 pub(super) const USERS_TOGETHER: usize = 10_000;
-/// Who has gone with his node is missed after so many of these.
+/// Every this many intervals, presence is rechecked for webhooks, to detect users whose node has died.
 const LOOK_EVERY: u32 = 60;
 
 pub(super) async fn get(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
@@ -35,7 +39,7 @@ pub(super) async fn get(core: &LocalCore, caller: Caller, body: Bytes) -> Answer
     Ok(encode(&told(&shown_to(core, caller.user, known).await?)))
 }
 
-/// Who does not let somebody see whether he is there is not there for him.
+/// Shows users who hide their presence from `by` as offline.
 async fn shown_to(core: &LocalCore, by: UserId, mut presences: Vec<Presence>) -> Result<Vec<Presence>, Fault> {
     let asked = presences.iter().map(|presence| (presence.user, by)).collect();
     let seen: HashSet<_> = core.services().relations.seen(asked).await?.into_iter().collect();
@@ -56,7 +60,7 @@ pub(super) async fn watch(core: &LocalCore, caller: Caller, body: Bytes) -> Answ
     Ok(encode(&told(&shown_to(core, caller.user, known).await?)))
 }
 
-/// Those a request names, if the caller may know of all of them.
+/// Returns the users named in a request, if the caller is acquainted with all of them.
 async fn users(core: &LocalCore, caller: Caller, body: Bytes) -> Result<Vec<UserId>, Fault> {
     let request: proto::AskPresence = parse(body)?;
     let most = core.limits().watched_users;
@@ -78,7 +82,7 @@ async fn of_all_nodes(core: &LocalCore, users: &[UserId]) -> Vec<Presence> {
     known_by_all(core, users).await.0
 }
 
-/// The same, and how many other nodes have answered.
+/// Merges these users' presence from all nodes. Also returns how many other nodes responded.
 pub(super) async fn known_by_all(core: &LocalCore, users: &[UserId]) -> (Vec<Presence>, usize) {
     let mut known: HashMap<UserId, Presence> =
         users.iter().map(|user| (*user, core.tails().presences().of(*user))).collect();
@@ -92,7 +96,7 @@ pub(super) async fn known_by_all(core: &LocalCore, users: &[UserId]) -> (Vec<Pre
     (users.iter().filter_map(|user| known.get(user).copied()).collect(), answers.len())
 }
 
-/// Another node asks what this one knows.
+/// Answers another node's presence query.
 pub(super) fn known_here(core: &LocalCore, question: Bytes) -> Answer {
     let question: proto::AskPresence = parse(question)?;
     let here = core.tails().presences();
@@ -106,7 +110,7 @@ pub(super) fn set(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     Ok(encode(&proto::SetPresenceReply {}))
 }
 
-/// Tells the other nodes and those who watch here whose presence has changed here, as long as there is a core.
+/// Publishes local presence changes to the other nodes and to local watchers, for as long as the core exists.
 pub(crate) async fn tell_changes(core: Weak<LocalCore>) {
     let mut tick = tokio::time::interval(TELL_EVERY);
     for ticks in 1u32.. {
@@ -126,7 +130,7 @@ pub(crate) async fn tell_changes(core: Weak<LocalCore>) {
     }
 }
 
-/// Told where the user's home is led, so that one node tells it.
+/// Reports presence changes to webhooks. Only the leader of a user's home shard does so, so that one node reports each.
 async fn tell_webhooks(core: &LocalCore, changed: &[UserId]) {
     if !core.hooks().want_presence() {
         return;
@@ -138,13 +142,13 @@ async fn tell_webhooks(core: &LocalCore, changed: &[UserId]) {
     }
 }
 
-/// How present somebody is on all nodes together.
+/// Looks up a user's combined presence across all nodes.
 pub(crate) struct OnAllNodes(pub(crate) Weak<LocalCore>);
 
 impl WhoIsThere for OnAllNodes {
     fn presence(&self, user: UserId) -> BoxFuture<'_, Presence> {
         async move {
-            // A node that stops decides nothing for others any more.
+            // A stopping node reports the user as online, so that it triggers nothing more.
             let Some(core) = self.0.upgrade() else {
                 return Presence { standing: Standing::Online, ..Presence::gone(user, TimeMs(0)) };
             };
@@ -156,15 +160,15 @@ impl WhoIsThere for OnAllNodes {
     }
 }
 
-/// Somebody's presence here, with what the other nodes know of it. Who was connected through one that has just been lost, or has just begun
-/// again, was there until a moment ago for all that is known.
+/// Merges a user's local presence with the other nodes'. If a node has just been lost or restarted, the user is assumed
+/// to have been connected there until a moment ago.
 async fn with_others(core: &LocalCore, here: Presence) -> Presence {
     let question = proto::AskPresence { users: vec![here.user.0] };
     let answers = ask_each::<proto::PresencesHere>(core, Operation::AskPresence, &question).await;
     let there = answers.into_iter().map(|(node, answer)| match answer {
         Some(answer) => seen_there(here.user, &answer),
         None if core.sequencer().hears(node) => Presence::gone(here.user, core.now()),
-        // It has been away for so long that nobody is on his way back from there.
+        // The node has been down so long that none of its clients is still reconnecting.
         None => Presence::gone(here.user, TimeMs(0)),
     });
     there.fold(here, Presence::with)
@@ -175,7 +179,7 @@ fn seen_there(user: UserId, answer: &proto::PresencesHere) -> Presence {
     answer.presences.first().map_or(gone, |known| convert::presence_of(known).with(gone))
 }
 
-/// Somebody's presence has changed at another node.
+/// Handles a presence change reported by another node.
 pub(super) async fn changed_elsewhere(core: &LocalCore, news: Bytes) -> Answer {
     let news: proto::Presences = parse(news)?;
     let users: Vec<UserId> = news.presences.iter().map(|presence| UserId(presence.user)).collect();
@@ -191,7 +195,7 @@ async fn tell_watchers(core: &LocalCore, changed: &[UserId]) {
     }
 }
 
-/// Tells those who watch them here. Home by home: one that cannot be read takes nothing from the others.
+/// Notifies these users' local watchers. Works per home shard, so that an unreadable shard does not affect the others.
 pub(super) async fn tell(core: &LocalCore, presences: &[Presence]) {
     let (mut news, mut watching) = (HashMap::new(), HashMap::<_, Vec<_>>::new());
     for presence in presences {
@@ -208,7 +212,8 @@ pub(super) async fn tell(core: &LocalCore, presences: &[Presence]) {
     join_all(told).await;
 }
 
-/// Told to the other members of 1:1s and small groups; of large ones nobody could read it. Who may not write there is told no reason.
+/// Sends a typing indicator to the other members of a 1:1 or small group. In a large group it would be unreadable. A
+/// caller who may not write there gets no error.
 pub(super) async fn typing(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let request: proto::Typing = parse(body)?;
     let conversation = convert::conversation_id(&request.conversation)?;
@@ -220,7 +225,7 @@ pub(super) async fn typing(core: &LocalCore, caller: Caller, body: Bytes) -> Ans
     Ok(encode(&proto::TypingReply {}))
 }
 
-/// The same, from another node.
+/// Handles a typing indicator from another node.
 pub(super) fn typing_here(core: &LocalCore, question: Bytes) -> Answer {
     let typing: proto::Typing = parse(question)?;
     tell_typing(core, convert::conversation_id(&typing.conversation)?, UserId(typing.user));

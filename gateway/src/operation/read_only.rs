@@ -1,4 +1,5 @@
-//! What a node that reads around damage answers: what is sound, and never that something is not there which may be lost.
+//! Request handling in read-only recovery mode. The node serves intact data, and never reports as missing something
+//! that may have been lost to corruption.
 
 use fanout::{Code, Fault};
 
@@ -6,7 +7,7 @@ use super::Answer;
 use crate::core::LocalCore;
 use crate::wire::operation::{Effect, Operation};
 
-/// Refuses what would write, before anything is noted of it.
+/// Refuses a write operation before it has any effect.
 pub(super) fn check(core: &LocalCore, operation: Operation) -> Result<(), Fault> {
     if core.sequencer().is_read_only() && operation.about().effect != Effect::Reads {
         let what =
@@ -16,7 +17,7 @@ pub(super) fn check(core: &LocalCore, operation: Operation) -> Result<(), Fault>
     Ok(())
 }
 
-/// What is not found in a damaged log may have been there.
+/// Turns "not found" errors into `Damaged` if the log is corrupt, because the item may have existed.
 pub(super) fn answered(core: &LocalCore, answer: Answer) -> Answer {
     let is_not_there = |code| matches!(code, Code::NoSuchUser | Code::NoSuchConversation | Code::NotMember);
     match answer {

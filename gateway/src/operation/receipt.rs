@@ -1,5 +1,5 @@
-//! Delivered and read cursors: noted at once, replicated later and merged. Of delivered ones the other nodes are told before that, for those who
-//! follow them.
+//! Handlers for delivered and read cursors. They are recorded immediately, and coalesced and replicated later.
+//! Delivered cursors are sent to the other nodes ahead of replication, for the subscribers there.
 
 use std::cmp::Reverse;
 use std::sync::{Arc, Weak};
@@ -19,9 +19,9 @@ use crate::core::LocalCore;
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto};
 
-/// The first cursor is told at once, and those that come within so long after it together.
+/// The first cursor is sent immediately, and those arriving within this interval are batched.
 const TELL_EVERY: Duration = Duration::from_millis(50);
-/// Cursors in one question to another node.
+/// Maximum number of cursors per request to another node.
 const CURSORS_TOGETHER: usize = 10_000;
 
 pub(super) async fn delivered(core: &LocalCore, caller: Caller, body: &Bytes) -> Answer {
@@ -60,7 +60,8 @@ fn reply(operation: Operation, refused: &[(u32, Fault)]) -> bytes::BytesMut {
     encode(&proto::CursorsReply { refusals: refusals(operation, refused) })
 }
 
-/// Tells the other nodes of cursors that are passed on here, as long as there is a core. A node that is alone has nobody to tell.
+/// Forwards locally published cursors to the other nodes, for as long as the core exists. Does nothing on a single
+/// node.
 pub(crate) fn tell_receipts(core: &Arc<LocalCore>) {
     if !core.sequencer().nodes().is_empty() {
         tokio::spawn(tell(Arc::downgrade(core), core.tails().passed_on()));
@@ -79,14 +80,14 @@ async fn tell(core: Weak<LocalCore>, mut passed: mpsc::Receiver<CursorMoved>) {
     }
 }
 
-/// Of a member's cursors in a conversation only the highest.
+/// Keeps only the highest cursor per member and conversation.
 fn highest(mut cursors: Vec<CursorMoved>) -> Vec<CursorMoved> {
     cursors.sort_unstable_by_key(|moved| (moved.conversation, moved.user, Reverse(moved.delivered)));
     cursors.dedup_by_key(|moved| (moved.conversation, moved.user));
     cursors
 }
 
-/// Cursors of which another node was told first.
+/// Handles cursors forwarded by another node.
 pub(super) fn told_elsewhere(core: &LocalCore, news: Bytes) -> Answer {
     let news: proto::Receipts = parse(news)?;
     let mut cursors = news.receipts.iter().map(convert::moved).collect::<Result<Vec<_>, Fault>>()?;

@@ -18,7 +18,7 @@ use crate::core::LocalCore;
 use crate::session::Role;
 use crate::wire::{convert, proto};
 
-/// A sweep answers before its request is given up.
+/// Time limit of a sweep, so that it responds before the request times out.
 const SWEEP_WITHIN: Duration = Duration::from_secs(8);
 
 pub(super) async fn recall(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {

@@ -1,7 +1,7 @@
-//! What is done for those who watch others, though nobody asks for it.
+//! Background maintenance of presence watches.
 //!
-//! What always holds: who has gone with his node or gateway can say nothing, and is missed nevertheless; nobody is taken for gone because a
-//! node that is there is late with its answer.
+//! Invariants: a user whose node or gateway died is still reported as offline, although nothing announces that. No user
+//! is reported as offline just because a live node responds late.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -12,12 +12,13 @@ use logstore::id::{NodeId, UserId};
 use super::presence::{USERS_TOGETHER, known_by_all, tell};
 use crate::core::LocalCore;
 
-/// How often it is looked whether nodes have come or gone, and what is over.
+/// Interval between checks for nodes that appeared or disappeared, and for expired watches.
 const ROUND: Duration = Duration::from_secs(1);
-/// After so many rounds it is looked what everybody is who is watched, also if no node has come or gone: what nodes tell each other may be lost.
+/// Every this many rounds, all watched users are rechecked even if the nodes are unchanged, because updates between
+/// nodes can be lost.
 const LOOK_EVERY: u32 = 60;
 
-/// Does it as long as there is a core.
+/// Runs the maintenance loop for as long as the core exists.
 pub(crate) async fn keep_watches(core: Weak<LocalCore>) {
     let (mut heard, mut is_due) = (Vec::new(), false);
     for rounds in 1u32.. {
@@ -32,27 +33,28 @@ pub(crate) async fn keep_watches(core: Weak<LocalCore>) {
     }
 }
 
-/// The other nodes that are there.
+/// The other nodes that are currently reachable.
 fn nodes_heard(core: &LocalCore) -> Vec<NodeId> {
     let others = core.sequencer().nodes().into_iter().map(|other| other.node);
     others.filter(|other| *other != core.about().node() && core.sequencer().hears(*other)).collect()
 }
 
-/// Tells what has become of those who are watched and is not told yet; `None`: that is not known for now.
+/// Sends watchers any presence changes that they have not received. Returns `None` if presence cannot be determined
+/// now.
 async fn tell_untold(core: &LocalCore) -> Option<()> {
     let watched = core.tails().presences().watches().all();
     for some in watched.chunks(USERS_TOGETHER) {
         let known = known_for_certain(core, some).await?;
         let untold = core.tails().presences().watches().untold(&known);
         if !untold.is_empty() {
-            // Some have changed since they were asked for, and that was told: these few are asked for again.
+            // Some may have changed since the query, and already been reported, so query these few again.
             tell(core, &known_for_certain(core, &untold).await?).await;
         }
     }
     Some(())
 }
 
-/// `None`: a node that is there has not answered in time.
+/// Returns `None` if a reachable node did not respond in time.
 async fn known_for_certain(core: &LocalCore, users: &[UserId]) -> Option<Vec<Presence>> {
     let (known, answers) = known_by_all(core, users).await;
     (answers >= nodes_heard(core).len()).then_some(known)

@@ -1,4 +1,4 @@
-//! What administrators say of webhooks.
+//! Admin handlers for webhooks.
 
 use bytes::{Bytes, BytesMut};
 use fanout::hook::{Hook, Position, Wanted};
@@ -9,7 +9,7 @@ use super::{Answer, encode, parse};
 use crate::core::LocalCore;
 use crate::wire::proto;
 
-/// One without an address is taken away.
+/// Creates or updates a webhook. An empty URL removes it.
 pub(super) async fn set(core: &LocalCore, body: Bytes) -> Answer {
     let proto::SetWebhook { name, url, secret, messages, groups, presence } = parse(body)?;
     refresh(core).await?;
@@ -22,7 +22,7 @@ pub(super) async fn set(core: &LocalCore, body: Bytes) -> Answer {
     list(core)
 }
 
-/// Secrets are not told.
+/// Lists the webhooks, without their secrets.
 pub(super) fn list(core: &LocalCore) -> Answer {
     let webhook = |hook: Hook| {
         let positions = positions(core, &hook);
@@ -39,13 +39,13 @@ pub(super) async fn replay(core: &LocalCore, body: Bytes) -> Answer {
     Ok(BytesMut::new())
 }
 
-/// How far a hook is, a position a shard.
+/// A webhook's delivery progress, as one position per shard.
 pub(super) fn positions(core: &LocalCore, hook: &Hook) -> Vec<String> {
     let reached = core.hooks().reached(&hook.name).into_iter();
     reached.map(|(shard, upto)| Position::At(shard, upto).to_string()).collect()
 }
 
-/// Where a replay begins: at a position that an event said, or else at a time.
+/// The start of a replay: a position taken from an event, or else a time.
 pub(super) fn from(position: &str, since_ms: u64) -> Result<Position, Fault> {
     match position {
         "" => Ok(Position::Since(TimeMs(since_ms))),

@@ -1,8 +1,8 @@
-//! Who a client is that shows its token, and whether he is signed in still.
+//! Client authentication: verifies a token and checks that its session is still valid.
 //!
-//! What always holds: nobody is taken for whom a token names before its signature was verified; that is done once, by a core in another
-//! process when it is asked whether he is signed in, and here if there is none or it does not answer. What it gives for the token, a pass,
-//! is its word that it has done so.
+//! Invariant: a token's claims are not trusted until its signature has been verified. That happens once: at a remote
+//! core, as part of the session check, or here if there is no remote core or it does not respond. The pass that a core
+//! returns confirms that it verified the token.
 
 use std::time::Duration;
 
@@ -17,20 +17,20 @@ use crate::operation::{encode, parse};
 use crate::wire::operation::Operation;
 use crate::wire::proto;
 
-/// Whether somebody is signed in.
+/// The result of a session check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// He is.
+    /// The user is signed in.
     In,
-    /// He is not any more, or no core takes tokens of the key that signed his.
+    /// The session has ended, or no core accepts the key that signed the token.
     Over(Fault),
-    /// Nobody can say now; or he is an administrator, who has a key, and no account.
+    /// No core can answer now, or the caller is an administrator, who has a key but no account.
     Unknown,
 }
 
 impl Gateway {
-    /// Who shows this token, or the API key of a bot, on a connection, and whether it is known that he is signed in still: nobody may be able to say `within` the
-    /// time. Who is not is refused.
+    /// Authenticates a connection by its token or bot API key. Returns the claims, and whether the session was
+    /// confirmed as valid `within` the time limit. A session that is known to have ended is refused.
     pub(crate) async fn admit(
         &self,
         connection: &Connection,
@@ -49,7 +49,7 @@ impl Gateway {
         drop(showing);
         match standing {
             Standing::Over(why) => Err(why),
-            // A core of an older version answers whoever is asked for.
+            // An older core answers without verifying the token, and so returns no pass.
             Standing::In if !verifies || connection.has_pass() => Ok((claims, true)),
             Standing::In => Ok((self.verify(token).await?, true)),
             Standing::Unknown if verifies => Ok((self.verify(token).await?, false)),
@@ -57,14 +57,14 @@ impl Gateway {
         }
     }
 
-    /// The token that stands for an API key. Only cores know keys.
+    /// Exchanges an API key for a token. Only cores can verify API keys.
     async fn exchange(&self, api_key: &str) -> Result<String, Fault> {
         let login = encode(&proto::BotLogin { api_key: api_key.to_owned() }).freeze();
         let answer = self.core().clone().answer(Caller::NOBODY, Operation::BotLogin, login).await?;
         Ok(parse::<proto::Tokens>(answer)?.access_token)
     }
 
-    /// Whether somebody is signed in, as far as a core can say. Whoever stays connected is asked about again.
+    /// Asks a core whether the caller is still signed in. The check is repeated while they stay connected.
     pub(super) async fn standing(&self, caller: Caller) -> Standing {
         if caller.user == UserId(0) {
             return Standing::Unknown;

@@ -1,7 +1,9 @@
-//! From a shard's deliveries to the queues of connections: the hot path out.
+//! The outbound hot path, from a shard's deliveries to the connections' queues.
 //!
-//! Each record is encoded once per entry, whoever gets it; each connection is locked once per entry, however many
-//! records it gets. What always holds: nothing here waits, and a connection gets the entries of one shard in the order they come.
+//! Each record is encoded once per entry, however many recipients it has. Each connection is locked once per entry,
+//! however many records it receives.
+//!
+//! Invariants: nothing here waits. A connection receives a shard's entries in order.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,12 +28,12 @@ use crate::wire::frame::{self, FLAG_PUSH};
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto, record};
 
-/// Scratch memory larger than this is given back after the entry that needed it.
+/// Scratch memory larger than this is freed after the entry that needed it.
 const SCRATCH_BYTES_MAX: usize = 1 << 20;
-/// Connections of a group that is too large for each to hear at once who comes and goes.
+/// Above this many connections, a group's membership changes are not delivered immediately.
 const CROWD: usize = 128;
 
-/// What one shard's deliveries are sorted in. Kept between entries: a busy shard allocates nothing.
+/// Scratch space for sorting one shard's deliveries. It is reused across entries, so a busy shard allocates nothing.
 #[derive(Default)]
 pub(crate) struct Scratch {
     bytes: BytesMut,
@@ -39,19 +41,20 @@ pub(crate) struct Scratch {
     pairs: Vec<(ConnectionId, u32)>,
 }
 
-/// An entry's records, encoded, and who gets them.
+/// An entry's encoded records and their recipients.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Encoded<'a> {
     /// Elements of `Deliver.records`.
     pub(crate) bytes: &'a [u8],
-    /// Each record; it lies within `bytes`.
+    /// The location of each record within `bytes`.
     pub(crate) spots: &'a [Spot],
-    /// Who gets which spot, by connection and then in the order of the entry.
+    /// (recipient, index into `spots`) pairs, sorted by connection and then in entry order.
     pub(crate) pairs: &'a [(ConnectionId, u32)],
 }
 
 impl Scratch {
-    /// Encodes an entry's records and sorts them by who gets them, with those of its `crowds` that are to be named one by one.
+    /// Encodes an entry's records and sorts them by recipient. The large-group subscriber lists in `crowds` are
+    /// expanded into individual recipients.
     pub(crate) fn load(&mut self, delivery: &Delivery, crowds: &[(Range<u32>, Arc<Crowd>)]) {
         self.bytes.clear();
         self.spots.clear();
@@ -82,16 +85,16 @@ impl Scratch {
             let each = |&connection: &ConnectionId| heard.clone().map(move |number| (connection, number));
             self.pairs.extend(crowd.connections().iter().flat_map(each));
         }
-        // What one crowd alone hears is in order already.
+        // With a single subscriber list, the pairs are already sorted.
         self.pairs.sort_unstable();
     }
 
-    /// What was loaded.
+    /// The loaded entry.
     pub(crate) fn encoded(&self) -> Encoded<'_> {
         Encoded { bytes: &self.bytes, spots: &self.spots, pairs: &self.pairs }
     }
 
-    /// After an entry of unusual size.
+    /// Frees the buffers after an unusually large entry.
     pub(crate) fn rest(&mut self) {
         if self.bytes.capacity() > SCRATCH_BYTES_MAX {
             *self = Scratch::default();
@@ -99,16 +102,16 @@ impl Scratch {
     }
 }
 
-/// A shard's way to the connections.
+/// One shard's delivery scheduler.
 #[derive(Default)]
 pub(super) struct Outlet {
     handout: Mutex<Handout>,
-    /// Something may be owed, and a task gives it. Changed under the lock.
+    /// Whether deliveries may be pending, with a task working on them. Changed only under the lock.
     is_served: AtomicBool,
 }
 
 impl Gateway {
-    /// Gives every connection its records of a shard's next entry: a few at once, the others soon.
+    /// Delivers a shard's next entry: to a few connections immediately, and to the others shortly afterwards.
     pub(super) fn give(&self, slot: usize, index: LogIndex, records: Encoded<'_>) {
         let (patient, reading) = (&records.patient(), records.without(self.registry.pullers()));
         let pairs = reading.as_deref().unwrap_or(records.pairs);
@@ -126,7 +129,7 @@ impl Gateway {
         }
     }
 
-    /// Gives some of what is owed; says whether there is more.
+    /// Makes some of the pending deliveries. Returns whether more remain.
     fn give_more(&self, slot: usize) -> bool {
         self.hand_out(slot, Wakes::in_turn(), |handout, giving| {
             handout.step(&mut |part| giving.give(part));
@@ -135,14 +138,14 @@ impl Gateway {
         })
     }
 
-    /// Gives all that is owed of any shard.
+    /// Makes all pending deliveries of all shards.
     pub(crate) fn settle(&self) {
         for slot in self.owing() {
             self.hand_out(slot, Wakes::in_turn(), |handout, giving| handout.settle(&mut |part| giving.give(part)));
         }
     }
 
-    /// The same to some connections.
+    /// Makes all pending deliveries to the given connections.
     fn settle_with(&self, connections: impl Iterator<Item = ConnectionId> + Clone) {
         for slot in self.owing() {
             self.hand_out(slot, Wakes::default(), |handout, giving| {
@@ -155,7 +158,7 @@ impl Gateway {
         (0..self.outlets.len()).filter(|&slot| self.outlets[slot].is_served.load(Ordering::Acquire))
     }
 
-    /// The handout is locked first, then the registry.
+    /// Runs `act` on a shard's scheduler. Lock order: the handout first, then the registry.
     fn hand_out<T>(&self, slot: usize, wakes: Wakes, act: impl FnOnce(&mut Handout, &mut Giving<'_>) -> T) -> T {
         let mut handout = self.outlets[slot].handout.lock();
         let mut giving = Giving { gateway: self, slab: self.registry.read(), slot, wakes, given: 0 };
@@ -166,7 +169,7 @@ impl Gateway {
     }
 }
 
-/// Parts of a shard's entries on their way into queues.
+/// The context for writing a shard's entries into connection queues.
 struct Giving<'a> {
     gateway: &'a Gateway,
     slab: RwLockReadGuard<'a, Slab>,
@@ -196,13 +199,14 @@ impl Giving<'_> {
     }
 }
 
-/// Whoever's account has changed hears of it in the system log.
+/// Whether a record is in a user's system log, which is where account changes are reported.
 fn may_end_sessions(spot: &Spot) -> bool {
     matches!(spot.conversation.name(), Some(ConversationName::System(_)))
 }
 
 impl Encoded<'_> {
-    /// Its pairs without those of connections that would only drop them; `None` where that is not worth a copy.
+    /// Returns the pairs without those of lagging connections, which would only drop them. `None` if that is not worth
+    /// a copy.
     fn without(&self, pullers: &Pullers) -> Option<Vec<(ConnectionId, u32)>> {
         let matters = |of_one: &&[(ConnectionId, u32)]| {
             !pullers.has(of_one[0].0) || of_one.iter().any(|pair| may_end_sessions(&self.spots[pair.1 as usize]))
@@ -211,8 +215,8 @@ impl Encoded<'_> {
         (self.pairs.len() > CROWD && !pullers.is_empty()).then(kept)
     }
 
-    /// For each record whether it may wait for company: who comes and goes, and what somebody is called, is no news to the thousands of a large
-    /// group. Empty: none may.
+    /// For each record, whether its wakeup may be delayed for batching. Membership and nickname changes are not urgent
+    /// for the thousands in a large group. An empty result means none may.
     fn patient(&self) -> Vec<bool> {
         let can_wait = |spot: &Spot| record::is_of_members(&self.bytes[spot.start as usize..spot.end as usize]);
         if self.pairs.len() <= CROWD || !self.spots.iter().any(can_wait) {
@@ -224,14 +228,14 @@ impl Encoded<'_> {
     }
 }
 
-/// Tells cursors that moved, each to those it concerns.
+/// Delivers receipts to their recipients.
 pub(super) fn give_receipts(gateway: &Gateway, moved: &[(CursorMoved, Range<u32>)], connections: &[ConnectionId]) {
     let mut pairs = Vec::new();
     for ((_, to), number) in moved.iter().zip(0u32..) {
         pairs.extend(connections[to.start as usize..to.end as usize].iter().map(|&connection| (connection, number)));
     }
     pairs.sort_unstable();
-    // Behind the records before them: a device drops its draft when a message of its user comes.
+    // Deliver earlier records first, because a device clears its draft when a message from its user arrives.
     gateway.settle_with(pairs.iter().map(|pair| pair.0));
     let slab = gateway.registry.read();
     for group in pairs.chunk_by(|a: &(ConnectionId, u32), b| a.0 == b.0) {
@@ -240,7 +244,7 @@ pub(super) fn give_receipts(gateway: &Gateway, moved: &[(CursorMoved, Range<u32>
     }
 }
 
-/// Those of others are hints; a device does not go without its user's own.
+/// Queues receipts. Other users' receipts are hints that may be dropped, but a device must get its own user's.
 fn tell_cursors<'a>(connection: &Connection, cursors: impl Iterator<Item = &'a CursorMoved> + Clone) {
     let user = connection.who().map(|who| who.user);
     let has_own = cursors.clone().any(|moved| Some(moved.user) == user);

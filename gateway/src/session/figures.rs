@@ -1,4 +1,4 @@
-//! What a gateway counts.
+//! The gateway's metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -12,12 +12,12 @@ pub(crate) struct Figures {
     deliveries: Counter,
     pub(crate) frames_rejected: Counter,
     pub(crate) requests_refused: Counter,
-    /// Both: the recorder of metrics does not say what it was told.
+    /// Messages sent plus delivered. Kept separately because the recorder's counters cannot be read back.
     messages: AtomicU64,
 }
 
 impl Figures {
-    /// The metrics of the recorder installed now.
+    /// Registers the metrics with the currently installed recorder.
     pub(crate) fn new() -> Figures {
         describe_gauge!("skein_connections", "Client connections open.");
         describe_counter!(
@@ -55,13 +55,13 @@ impl Figures {
         }
     }
 
-    /// Messages of a client are durable.
+    /// Counts client messages that became durable.
     pub(crate) fn sent(&self, messages: u64) {
         self.messages_sent.increment(messages);
         self.messages.fetch_add(messages, Ordering::Relaxed);
     }
 
-    /// Records were handed to connections.
+    /// Counts records delivered to connections.
     pub(crate) fn delivered(&self, records: u64) {
         self.deliveries.increment(records);
         self.messages.fetch_add(records, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! The access layer of a node: every client connection, and what serves them.
+//! A node's access layer: all client connections and the state that serves them.
 
 use std::ops::Range;
 use std::sync::{Arc, Weak};
@@ -32,20 +32,20 @@ use crate::wire::frame::{self, FLAG_PUSH};
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto};
 
-/// Clients of a node that stops come back spread over this long.
+/// Clients of a stopping node spread their reconnects over this long.
 const RECONNECT_WITHIN_MS: u64 = 2000;
-/// Announcements that are answered at once, with some MiB each at most. When a tail is cut, or another gateway dies, thousands come together:
-/// they wait for their turn, and those who only talk do not wait for them.
+/// Maximum number of concurrent catch-ups, each of up to several MiB. Thousands arrive together when a tail is reset or
+/// another gateway dies. They queue here, so that live traffic does not wait behind them.
 const ATTACHING_MAX: usize = 16;
-/// Clients who wait for what a core says of their tokens, when it is slow to answer.
-/// Requests over HTTP, which wait longer where no core answers, never take all of these places.
+/// Maximum number of clients waiting for a slow core to check their tokens. HTTP requests, which wait longer when no
+/// core responds, can never take all of these permits.
 const SHOWN_MAX: usize = 2 * CALLS_MAX;
-/// How long a client may wait to hear how far conversations are of which it wants no bodies.
+/// Maximum delay of head updates for conversations that a client does not receive in full.
 const HEADS_AFTER: Duration = Duration::from_secs(1);
-/// How often a drain looks whether everything has ended.
+/// Interval at which a drain checks whether everything has finished.
 const DRAIN_LOOK: Duration = Duration::from_millis(10);
 
-/// Every client connection of a node, and what serves them.
+/// All of a node's client connections and the state that serves them.
 pub struct Gateway {
     id: GatewayId,
     core: Arc<dyn Core>,
@@ -53,17 +53,18 @@ pub struct Gateway {
     limits: Arc<Limits>,
     clock: Arc<dyn Clock>,
     shards: Arc<[ShardId]>,
-    /// One a shard: its deliveries come one at a time.
+    /// One per shard, since a shard's deliveries arrive one at a time.
     scratch: Box<[Mutex<Scratch>]>,
     pub(super) outlets: Box<[Outlet]>,
     pub(super) registry: Registry,
     pub(super) figures: Figures,
     attaching: Semaphore,
-    /// As many places again, for those whose cursors are ahead of a shard.
+    /// A separate pool of the same size, for connections whose cursor is ahead of a shard.
     waiting: Semaphore,
     checking: Turns,
     pub(super) showing: Semaphore,
-    /// One for two workers: those who come set the pace of all that follows for them, and are to leave half of the machine to who is here.
+    /// One permit per two workers. Admission paces all later work for new connections, and must leave half of the
+    /// machine to existing ones.
     pub(super) asking: Turns,
     pub(super) waking: Arc<Line>,
     stopping: CancellationToken,
@@ -72,8 +73,8 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// A gateway that passes requests on to `core`, whose deliveries it takes from now on. To be called inside the runtime that
-    /// is to serve, after the recorder of metrics is installed.
+    /// Creates a gateway that forwards requests to `core` and starts receiving its deliveries. Call it inside the
+    /// serving runtime, after the metrics recorder is installed.
     pub(crate) fn new(
         core: Arc<dyn Core>,
         tokens: Arc<dyn Verifier>,
@@ -112,7 +113,8 @@ impl Gateway {
         transport::accept(self, listener, tls, stopping).await;
     }
 
-    /// Stops accepting, tells every connection to go, waits for what is in flight (at most `limit`), closes.
+    /// Stops accepting, tells every client to reconnect elsewhere, waits up to `limit` for requests in flight, and
+    /// closes.
     pub async fn drain(&self, limit: Duration) {
         self.stopping.cancel();
         for connection in self.registry.all() {
@@ -130,7 +132,7 @@ impl Gateway {
         wait_until(deadline, || self.registry.len() == 0).await;
     }
 
-    /// Connections now.
+    /// Current number of connections.
     pub fn connections(&self) -> usize {
         self.registry.len()
     }
@@ -142,23 +144,23 @@ async fn wait_until(deadline: tokio::time::Instant, done: impl Fn() -> bool) {
     }
 }
 
-/// What connections and operations ask of their gateway.
+/// Methods used by connections and operation handlers.
 impl Gateway {
     pub(crate) fn id(&self) -> GatewayId {
         self.id
     }
 
-    /// Who stores, orders and delivers.
+    /// The core that stores, orders and delivers messages.
     pub(crate) fn core(&self) -> &Arc<dyn Core> {
         &self.core
     }
 
-    /// Who a client is that shows its token, if that is good.
+    /// Verifies a token and returns its claims.
     pub(super) async fn verify(&self, token: &str) -> Result<Claims, Fault> {
         self.checking.take(|| self.tokens.verify(token, self.now())).await
     }
 
-    /// Who he says that he is. In turns too: hundreds greet in the same moment.
+    /// Reads a token's unverified claims. This is also throttled, because hundreds of clients may send `hello` at once.
     pub(super) async fn read(&self, token: &str) -> Result<Claims, Fault> {
         self.checking.take(|| self.tokens.read(token, self.now())).await
     }
@@ -189,19 +191,19 @@ impl Gateway {
         self.shards.binary_search_by_key(&number, |shard| convert::slot(*shard)).ok()
     }
 
-    /// Whether nothing new is begun.
+    /// Whether the gateway is draining.
     pub(crate) fn is_stopping(&self) -> bool {
         self.stopping.is_cancelled()
     }
 
-    /// Enters a connection; `None` if the node has as many as it may.
+    /// Registers a new connection. Returns `None` at the connection limit.
     pub(crate) fn enter(self: &Arc<Self>) -> Option<Entered> {
         let connection = self.registry.enter()?;
         self.figures.connections.set(self.registry.len() as f64);
         Some(Entered { gateway: Arc::clone(self), connection })
     }
 
-    /// A connection acts for a user from now on.
+    /// Signs a connection in, closing the user's oldest one if that exceeds their limit.
     pub(crate) fn join(&self, connection: &Connection, who: SignedIn) {
         connection.sign_in(who);
         let Some(oldest) = self.registry.sign_in(who.user, connection.id(), self.limits.user_connections) else {
@@ -213,8 +215,8 @@ impl Gateway {
         }
     }
 
-    /// Closes a connection whose user is signed in no more, though its token is not over. Who has ended his session or his account himself hears
-    /// first that it is done.
+    /// Closes a connection whose session has ended although its token has not expired. Requests in flight are answered
+    /// first, so a user who signs out or deletes their account receives the confirmation.
     pub(crate) fn check_session(&self, connection: &Arc<Connection>) {
         let (Some(who), Some(gateway)) = (connection.who(), self.me.upgrade()) else { return };
         let SignedIn { user, session, sign_outs, .. } = who;
@@ -229,14 +231,14 @@ impl Gateway {
         });
     }
 
-    /// Brings an attached connection to where its shards are.
+    /// Starts catch-up for an attached connection.
     pub(crate) fn catch_up(&self, connection: &Arc<Connection>) {
         if let Some(gateway) = self.me.upgrade() {
             self.runtime.spawn(catch_up::run(gateway, Arc::clone(connection)));
         }
     }
 
-    /// Does what an event of a connection's feed asks for.
+    /// Carries out the action that a connection's feed returned.
     pub(crate) fn follow_up(&self, connection: &Arc<Connection>, then: Then) {
         match then {
             Then::Nothing => {}
@@ -245,7 +247,7 @@ impl Gateway {
         }
     }
 
-    /// Tells a connection once, in a moment, how far conversations are of which it wants no bodies.
+    /// Schedules one delayed write of a connection's pending conversation heads.
     fn tell_heads(&self, connection: &Arc<Connection>) {
         if connection.update(|shared| std::mem::replace(&mut shared.tells_heads, true)) != Some(false) {
             return;
@@ -262,22 +264,22 @@ impl Gateway {
         });
     }
 
-    /// Waits for a place among those that are being brought up to date.
+    /// Waits for a catch-up permit.
     pub(crate) async fn place_to_attach(&self) -> Option<SemaphorePermit<'_>> {
         self.attaching.acquire().await.ok()
     }
 
-    /// The same among those who wait for a shard to reach their cursor.
+    /// Waits for a permit from the pool for connections whose cursor is ahead of a shard.
     pub(crate) async fn place_to_wait(&self) -> Option<SemaphorePermit<'_>> {
         self.waiting.acquire().await.ok()
     }
 
-    /// Does something later, from wherever a core has called.
+    /// Spawns a task on the gateway's runtime. Can be called from any thread on which a core runs a callback.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.runtime.spawn(task);
     }
 
-    /// A connection has ended: nobody finds it any more, and nothing is announced for it.
+    /// Removes a closed connection from the registry and cancels its subscriptions.
     fn leave(&self, connection: &Arc<Connection>) {
         connection.close(None);
         let who = connection.who();
@@ -289,7 +291,7 @@ impl Gateway {
         if let Some(SignedIn { user, attached: true, .. }) = who {
             let (Some(gateway), connection) = (self.me.upgrade(), Arc::clone(connection)) else { return };
             self.runtime.spawn(async move {
-                // A late announcement would outlive its connection.
+                // Wait for catch-up to end, or a late subscription would outlive the connection.
                 let _no_round = connection.rounds().await;
                 gateway.core.detach(&gateway, connection.id(), user);
             });
@@ -297,7 +299,7 @@ impl Gateway {
     }
 }
 
-/// A connection in the registry. However its task ends, it is taken out.
+/// A guard for a registered connection. It unregisters the connection however its task ends.
 pub(crate) struct Entered {
     gateway: Arc<Gateway>,
     connection: Arc<Connection>,
@@ -324,21 +326,21 @@ impl Drop for Entered {
     }
 }
 
-/// What a core in another process tells.
+/// Methods used by the link to a remote core.
 impl Gateway {
-    /// The records of an entry for connections here; entries of one shard one at a time.
+    /// Delivers an entry's records to local connections. A shard's entries must be passed one at a time.
     pub(crate) fn take_entry(&self, shard: ShardId, index: LogIndex, records: Encoded<'_>) {
         if let Some(slot) = self.slot(convert::slot(shard)) {
             self.give(slot, index, records);
         }
     }
 
-    /// Another core is followed, which can go on from these entries, if any, of each shard. Returns the connections that it is to go on
-    /// with; every other announces itself, with the cursor told on it.
+    /// Handles a change of core. `upto` gives the entry, if any, from which the new core can resume each shard. Returns
+    /// the connections to resume. All others resubscribe with their cursors.
     pub(crate) fn follow_anew(&self, upto: &[Option<LogIndex>]) -> Vec<(ConnectionId, UserId)> {
         let (mut go_on, nowhere) = (Vec::new(), vec![None; upto.len()]);
         for connection in self.registry.all() {
-            // A pass is as short as a million of them have to be; a token is not.
+            // Only connections with a pass can resume. A million passes are small enough to send, but tokens are not.
             let upto = if connection.has_pass() { upto } else { &nowhere };
             let follow = |shared: &mut Shared| shared.feed.as_mut().map(|feed| feed.follow_anew(upto));
             let Some((goes_on, then)) = connection.update(follow).flatten() else { continue };
@@ -359,7 +361,7 @@ impl Gateway {
         connections.iter().filter_map(device).collect()
     }
 
-    /// The connections that watch others, each with whom.
+    /// The connections that have presence watches, each with the users it watches.
     pub(crate) fn watchers(&self) -> impl Iterator<Item = (Arc<Connection>, Vec<UserId>)> + use<> {
         let now = self.now();
         self.registry.all().into_iter().filter_map(move |connection| {
@@ -368,7 +370,7 @@ impl Gateway {
         })
     }
 
-    /// Pushes something of the moment to those connections that read what they are sent.
+    /// Pushes an ephemeral hint to those of `connections` that are keeping up.
     pub(crate) fn push_hint(&self, operation: Operation, body: &[u8], connections: &[ConnectionId]) {
         let slab = self.registry.read();
         for connection in connections.iter().filter_map(|id| slab.get(*id)) {
@@ -388,12 +390,12 @@ impl Gateway {
         closing.iter().for_each(|connection| connection.close(Some(why)));
     }
 
-    /// A connection, while it is there.
+    /// Looks up a connection that is still open.
     pub(crate) fn connection(&self, id: ConnectionId) -> Option<Arc<Connection>> {
         self.registry.get(id)
     }
 
-    /// What proves who speaks over a connection; nothing once it is gone.
+    /// A connection's credential. Empty once the connection is gone.
     pub(crate) fn proof(&self, connection: ConnectionId) -> Bytes {
         self.registry.read().get(connection).map(|connection| connection.proof()).unwrap_or_default()
     }

@@ -1,9 +1,12 @@
-//! In which order connections are given the entries of a shard. Pure: no task, no lock.
+//! The delivery scheduler: decides the order in which connections receive a shard's entries. It is pure, with no tasks
+//! or locks.
 //!
-//! To queue a record for ten thousand takes milliseconds, and the next entry may be a word between two. So an entry is given to a few at once
-//! and owed to the others, and later entries go ahead of it.
+//! Queuing a record for ten thousand connections takes milliseconds, and the next entry may be a 1:1 message. So an
+//! entry is delivered to a few connections immediately and left pending ("owed") for the rest, and later entries may
+//! overtake it.
 //!
-//! What always holds: each connection is given its part of every entry once, in the order in which entries came; at most [`OWED_MAX`] are owed.
+//! Invariants: each connection receives its part of every entry exactly once, in entry order. At most [`OWED_MAX`]
+//! entries are pending.
 
 use std::collections::VecDeque;
 
@@ -12,21 +15,22 @@ use logstore::id::{ConnectionId, LogIndex};
 use super::deliver::Encoded;
 use crate::connection::feed::Spot;
 
-/// Connections that are given an entry in one go: some 30 microseconds, nearly all of them waits for memory.
+/// Connections served per step. A step takes about 30 microseconds, nearly all of it cache misses.
 const GIVEN_AT_ONCE: usize = 64;
-/// Each is a copy. With one more the oldest is given in one go, which slows the tail down to what the gateway can take.
+/// Maximum number of pending entries, each of which is a copy. Beyond this the oldest is completed at once, which
+/// applies backpressure to the tail.
 const OWED_MAX: usize = 4;
 
-/// What an entry has for one connection, or for all.
+/// An entry's records for one connection, or for all.
 #[derive(Clone, Copy)]
 pub(super) struct Part<'a> {
     pub(super) index: LogIndex,
     pub(super) records: Encoded<'a>,
-    /// For each record whether it may wait for company. Empty: none may.
+    /// For each record, whether its wakeup may be delayed for batching. Empty means none may.
     pub(super) patient: &'a [bool],
 }
 
-/// What the connections of a gateway are owed of one shard, oldest first.
+/// One shard's pending entries for a gateway's connections, oldest first.
 #[derive(Default)]
 pub(super) struct Handout(VecDeque<Owed>);
 
@@ -36,19 +40,19 @@ struct Owed {
     spots: Vec<Spot>,
     patient: Vec<bool>,
     pairs: Vec<(ConnectionId, u32)>,
-    /// Of each connection's first pair.
+    /// Whether a connection has been served, indexed by its first pair.
     is_given: Vec<bool>,
-    /// All pairs before this one are given.
+    /// All pairs before this index have been delivered.
     next: usize,
 }
 
 impl Handout {
-    /// Whether nothing is owed.
+    /// Whether nothing is pending.
     pub(super) fn is_settled(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Gives the next entry to its first connections, and owes it to the others.
+    /// Delivers the next entry to its first few connections, and leaves it pending for the rest.
     pub(super) fn enter(&mut self, entry: Part<'_>, give: &mut impl FnMut(Part<'_>)) {
         let mut rest = entry.records.pairs;
         for pairs in rest.chunk_by(|a, b| a.0 == b.0).take(GIVEN_AT_ONCE) {
@@ -64,7 +68,7 @@ impl Handout {
         }
     }
 
-    /// Gives the oldest entry that is owed to some more.
+    /// Delivers the oldest pending entry to some more connections.
     pub(super) fn step(&mut self, give: &mut impl FnMut(Part<'_>)) {
         let Some(oldest) = self.0.front_mut() else { return };
         for _ in 0..GIVEN_AT_ONCE {
@@ -76,12 +80,12 @@ impl Handout {
         }
     }
 
-    /// Gives all that is owed to one connection.
+    /// Delivers everything pending for one connection.
     pub(super) fn settle_with(&mut self, connection: ConnectionId, give: &mut impl FnMut(Part<'_>)) {
         self.0.iter_mut().for_each(|owed| owed.give_to(connection, give));
     }
 
-    /// Gives all that is owed.
+    /// Delivers everything pending.
     pub(super) fn settle(&mut self, give: &mut impl FnMut(Part<'_>)) {
         while !self.is_settled() {
             self.step(give);
@@ -109,7 +113,7 @@ impl Owed {
         }
     }
 
-    /// Gives a connection its part, unless it has got it; says how many pairs that is.
+    /// Delivers a connection's part unless that was done already. Returns its number of pairs.
     fn give_at(&mut self, first: usize, give: &mut impl FnMut(Part<'_>)) -> usize {
         let pairs = self.pairs[first..].chunk_by(|a, b| a.0 == b.0).next().unwrap_or_default();
         if !std::mem::replace(&mut self.is_given[first], true) {

@@ -1,4 +1,4 @@
-//! The connections of a node, and what they share.
+//! A node's connections and their shared state.
 
 mod admitting;
 pub(crate) mod deliver;

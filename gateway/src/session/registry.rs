@@ -1,4 +1,4 @@
-//! The connections of a gateway, found by id without a hash.
+//! The registry of a gateway's connections. An id contains its slab index ("place"), so lookup needs no hashing.
 //!
 //! ```text
 //!   63                              20 19            0
@@ -7,8 +7,8 @@
 //!  +----------------------------------+---------------+
 //! ```
 //!
-//! What always holds: an id is never given twice, so a late delivery to a connection that is gone finds nobody, even if
-//! its place has been taken again.
+//! Invariant: an id is never reused, so a late delivery to a closed connection finds nothing, even if its slab index
+//! has been reused.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,15 +21,15 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use crate::connection::{Connection, Pullers, Queues};
 
 const PLACE_BITS: u32 = 20;
-/// No gateway can have more connections than there are places.
+/// The slab's capacity, which limits a gateway's connections.
 pub(crate) const PLACES_MAX: usize = 1 << PLACE_BITS;
 
-/// Where a connection is, or was.
+/// The slab index in a connection id.
 pub(crate) fn place_of(id: ConnectionId) -> usize {
     id.0 as usize % PLACES_MAX
 }
 
-/// Every connection, and who is signed in on which.
+/// All connections, and each user's connections.
 pub struct Registry {
     slab: RwLock<Slab>,
     users: Mutex<HashMap<UserId, Vec<ConnectionId>>>,
@@ -38,7 +38,7 @@ pub struct Registry {
     queues: Arc<Queues>,
 }
 
-/// Connections by place.
+/// Connections by slab index.
 #[derive(Default)]
 pub struct Slab {
     places: Vec<Option<Arc<Connection>>>,
@@ -46,7 +46,7 @@ pub struct Slab {
 }
 
 impl Slab {
-    /// The connection with this id, while it is here.
+    /// The connection with this id, if it is still registered.
     pub fn get(&self, id: ConnectionId) -> Option<&Arc<Connection>> {
         self.places.get(place_of(id))?.as_ref().filter(|connection| connection.id() == id)
     }
@@ -59,14 +59,15 @@ impl Slab {
 impl Registry {
     /// An empty registry. `serial_start` should be random.
     pub fn new(limits: &Limits, serial_start: u64) -> Registry {
-        // 2^43 leaves as many serials to count through, and 0 is no connection.
+        // Starting below 2^43 leaves another 2^43 serials to count through. Adding 1 avoids id 0, which means no
+        // connection.
         let serial = AtomicU64::new(serial_start % (1 << 43) + 1);
         let connections_max = (limits.connections as usize).min(PLACES_MAX);
         let queues = Arc::new(Queues::new(limits));
         Registry { slab: RwLock::default(), users: Mutex::default(), serial, connections_max, queues }
     }
 
-    /// Enters a new connection; `None` if there are as many as there may be.
+    /// Registers a new connection. Returns `None` at the connection limit.
     pub fn enter(&self) -> Option<Arc<Connection>> {
         let mut slab = self.slab.write();
         if slab.len() >= self.connections_max {
@@ -83,7 +84,8 @@ impl Registry {
         Some(connection)
     }
 
-    /// A user has signed in on a connection; returns what the limit makes give way to it.
+    /// Records a user's sign-in on a connection. If that exceeds their limit, returns their oldest connection, to be
+    /// closed.
     pub fn sign_in(&self, user: UserId, connection: ConnectionId, user_connections_max: u64) -> Option<ConnectionId> {
         let mut users = self.users.lock();
         let connections = users.entry(user).or_default();
@@ -91,7 +93,7 @@ impl Registry {
         (connections.len() as u64 > user_connections_max.max(1)).then(|| connections.remove(0))
     }
 
-    /// A connection has ended.
+    /// Unregisters a closed connection.
     pub fn remove(&self, connection: ConnectionId, user: Option<UserId>) {
         if let Some(user) = user {
             self.sign_out(user, connection);
@@ -114,12 +116,12 @@ impl Registry {
         }
     }
 
-    /// The connections, to be looked up; nobody can come or go meanwhile.
+    /// Locks the slab for lookups. No connection can be added or removed while the guard is held.
     pub fn read(&self) -> RwLockReadGuard<'_, Slab> {
         self.slab.read()
     }
 
-    /// Those that lag.
+    /// The lagging connections.
     pub fn pullers(&self) -> &Pullers {
         &self.queues.pullers
     }
@@ -129,12 +131,12 @@ impl Registry {
         self.slab.read().get(id).cloned()
     }
 
-    /// Every connection now.
+    /// A snapshot of all connections.
     pub fn all(&self) -> Vec<Arc<Connection>> {
         self.slab.read().places.iter().flatten().cloned().collect()
     }
 
-    /// How many there are.
+    /// Number of connections.
     pub fn len(&self) -> usize {
         self.slab.read().len()
     }

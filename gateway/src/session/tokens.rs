@@ -1,4 +1,4 @@
-//! What the gateway asks of tokens; `auth/` answers.
+//! The token interfaces that the gateway uses. `auth/` implements them.
 
 use bytes::Bytes;
 use fanout::service::{KeyGrant, Named, SessionGrant};
@@ -9,19 +9,19 @@ use crate::auth::PublicKeys;
 use crate::wire::operation::{Operation, Who};
 use crate::wire::scope::Scopes;
 
-/// What a holder of a token may do.
+/// The role that a token grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Acts as himself.
+    /// A user acting as themselves.
     User,
-    /// Is a program that acts for a bot, as far as its key is good for that.
+    /// A program acting as a bot, limited to its key's scopes.
     Bot(Scopes),
     /// Administers the node.
     Admin,
 }
 
 impl Role {
-    /// Whether who has it may ask for an operation. What anybody may ask for he may, too.
+    /// Checks that this role may request an operation. Operations open to anybody are always allowed.
     pub fn check(self, operation: Operation) -> Result<(), Fault> {
         match self {
             Role::Admin => Ok(()),
@@ -34,67 +34,70 @@ impl Role {
     }
 }
 
-/// What a verified access token says, or the pass for it.
+/// The claims of a verified access token or its pass.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claims {
-    /// Whose.
+    /// The user.
     pub user: UserId,
-    /// The account's name; a pass does not say it.
+    /// The account's name. Empty for a pass.
     pub name: String,
-    /// What it allows.
+    /// The token's role.
     pub role: Role,
-    /// The session it is of, or a bot's key; 0: none, it was minted.
+    /// Its session, or the bot key's number. 0 for a minted token.
     pub session: u64,
-    /// Without a session: how often everybody had been signed out of the account when it was minted.
+    /// For a token without a session: how many times the account had been signed out everywhere when it was minted.
     pub sign_outs: u64,
-    /// When it ends; a connection ends with it.
+    /// Expiry time. A connection is closed when its token expires.
     pub expires: TimeMs,
 }
 
 /// Tokens handed to a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Issued {
-    /// Whose.
+    /// The user.
     pub user: UserId,
     /// The account's name.
     pub name: String,
-    /// For `hello`.
+    /// The token to send in `hello`.
     pub access_token: String,
-    /// For the next pair; empty: none.
+    /// The token for obtaining the next pair. Empty if there is none.
     pub refresh_token: String,
-    /// When the access token ends.
+    /// When the access token expires.
     pub access_expires: TimeMs,
 }
 
-/// Tells whose a token is: all that a gateway needs to know. Nothing here waits; verifying may take some 100 µs.
+/// Verifies tokens, which is all that a gateway needs. No method waits, but a verification may take about 100 µs.
 pub trait Verifier: Send + Sync + 'static {
-    /// What an access token says, if it is ours and not over.
+    /// Returns an access token's claims if it is authentic and has not expired.
     fn verify(&self, token: &str, now: TimeMs) -> Result<Claims, Fault>;
 
-    /// What it says, for who has it verified elsewhere before he believes it: its signature may be unchecked.
+    /// Returns a token's claims, possibly without checking its signature. The caller must have it verified elsewhere
+    /// before trusting them.
     fn read(&self, token: &str, now: TimeMs) -> Result<Claims, Fault> {
         self.verify(token, now)
     }
 }
 
-/// Makes tokens, and takes back those that renew a session. Nothing here waits.
+/// Issues tokens and verifies refresh tokens. No method waits.
 pub trait Tokens: Verifier {
-    /// What a gateway needs to verify them.
+    /// The keys that a gateway needs to verify tokens.
     fn public_keys(&self) -> PublicKeys;
 
-    /// Who speaks at a gateway of its own, which shows his access token or the pass for it; for a token there is its pass. Whoever verifies
-    /// tokens of a key takes the passes for them.
+    /// Verifies the access token or pass that a standalone gateway presents for a user. For a token, also returns a
+    /// pass. Any node that accepts a key's tokens also accepts their passes.
     fn verify_proof(&self, proof: &[u8], now: TimeMs) -> Result<(Claims, Option<Bytes>), Fault>;
 
-    /// The tokens of a session just opened or renewed.
+    /// Issues the tokens for a new or renewed session.
     fn issue(&self, grant: &SessionGrant, now: TimeMs) -> Issued;
 
-    /// An access token for who has shown a bot's key. It lasts: whether the key is still good is asked whenever it is shown.
+    /// Issues an access token for a bot's API key. It is long-lived, because the key's validity is checked whenever the
+    /// token is presented.
     fn for_key(&self, grant: &KeyGrant, now: TimeMs) -> Issued;
 
-    /// What a refresh token says: the session and the secret that renews it. The services decide whether it still does.
+    /// Verifies a refresh token and returns its user, session and secret. The services decide whether it can still
+    /// renew the session.
     fn verify_refresh(&self, token: &str, now: TimeMs) -> Result<(UserId, u64, [u8; 32]), Fault>;
 
-    /// An access token without a session (administration).
+    /// Issues an access token without a session, at an administrator's request.
     fn mint(&self, account: &Named, lifetime_ms: u64, now: TimeMs) -> Issued;
 }

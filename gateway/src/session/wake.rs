@@ -1,7 +1,7 @@
-//! When connections that have got something are woken to write it.
+//! Scheduling of wakeups for connections that have output to write.
 //!
-//! What always holds: whoever has something queued is woken by the end of the entry, in turn after it, or, if nobody is in a hurry for
-//! it, within a second; whatever is queued meanwhile and cannot wait takes it along.
+//! Invariant: a connection with queued output is woken by the end of the entry, in turn after it, or within a second if
+//! the output is not urgent. Urgent output queued in the meantime flushes it too.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,16 +14,19 @@ use tokio::runtime::Handle;
 use super::Gateway;
 use crate::connection::{Connection, Due};
 
-/// Connections that an entry wakes at once. Of a large group the others follow in turn: whoever has one message to read is not to wait for
-/// ten thousand writes. A task that yields is polled again after at most 61 others, wherever it stands in a worker's queue: more than that at a time,
-/// and the queue grows until everybody waits behind the crowd.
+/// Number of connections that an entry wakes immediately. The rest of a large group are woken in turn, so that the
+/// recipient of a single message does not wait for ten thousand writes.
+///
+/// A task that yields is polled again after at most 61 others, wherever it is in a worker's queue. Waking more than
+/// that at a time makes the queue grow until everyone waits behind the large group.
 const WOKEN_AT_ONCE: usize = 32;
-/// A message for others waits for so many writes at each step of its way. With 4 or fewer the last member waits too long (benches/README.md).
+/// Wakeups between yields. Another conversation's message waits for this many writes at each stage. With 4 or fewer,
+/// the last member waits too long (benches/README.md).
 const WOKEN_IN_A_TURN: usize = 6;
-/// How long something waits for company at most.
+/// Maximum delay of output that is not urgent.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Whom an entry has given something.
+/// The connections to wake for one entry.
 #[derive(Default)]
 pub(super) struct Wakes {
     woken: usize,
@@ -32,12 +35,12 @@ pub(super) struct Wakes {
 }
 
 impl Wakes {
-    /// Of an entry that has woken as many at once as it may.
+    /// Starts with the entry's budget of immediate wakeups already used.
     pub(super) fn in_turn() -> Wakes {
         Wakes { woken: WOKEN_AT_ONCE, ..Wakes::default() }
     }
 
-    /// When the next connection is to be woken for what it gets; `can_wait`: nobody is in a hurry for that.
+    /// When to wake the next connection. `can_wait` means that its output is not urgent.
     pub(super) fn due(&self, can_wait: bool) -> Due {
         match () {
             () if can_wait => Due::Later,
@@ -46,7 +49,7 @@ impl Wakes {
         }
     }
 
-    /// A connection has got something.
+    /// Wakes a connection that has new output, or records it for later.
     pub(super) fn note(&mut self, connection: &Arc<Connection>, due: Due) {
         match due {
             Due::Never => {}
@@ -59,7 +62,7 @@ impl Wakes {
         }
     }
 
-    /// The entry is given: wakes those who were not woken yet.
+    /// Schedules the remaining wakeups after the entry has been delivered.
     pub(super) fn finish(self, gateway: &Gateway) {
         let Wakes { in_turn, later, .. } = self;
         gateway.waking.join(in_turn, &gateway.runtime);
@@ -73,19 +76,19 @@ impl Wakes {
     }
 }
 
-/// Those who are woken in turn, of all entries.
+/// The queue of connections that are woken in turn, shared by all entries.
 pub(super) struct Line {
     waiting: Mutex<Waiting>,
 }
 
 struct Waiting {
     connections: VecDeque<Arc<Connection>>,
-    /// So many more tasks may wake them.
+    /// Number of additional tasks that may be started to wake them.
     lanes: usize,
 }
 
 impl Line {
-    /// One that leaves half of the workers to everybody else.
+    /// Creates a queue that leaves half of the workers free for other work.
     pub(super) fn new(workers: usize) -> Line {
         Line { waiting: Mutex::new(Waiting { connections: VecDeque::new(), lanes: workers.div_ceil(2) }) }
     }
@@ -102,7 +105,7 @@ impl Line {
         }
     }
 
-    /// What else is ready runs in between.
+    /// Wakes the queued connections, yielding in between so that other tasks can run.
     async fn wake_all(self: Arc<Line>) {
         let mut woken = 0;
         while let Some(connection) = self.next() {
@@ -114,7 +117,7 @@ impl Line {
         }
     }
 
-    /// Who finds nobody has given his lane back.
+    /// Pops the next connection. If there is none, the calling task's lane is released.
     fn next(&self) -> Option<Arc<Connection>> {
         let mut waiting = self.waiting.lock();
         let next = waiting.connections.pop_front();

@@ -1,12 +1,15 @@
-//! Tickets of TLS sessions: who comes back shows one, and neither does the server sign for itself nor the client check that.
+//! TLS session tickets. A returning client presents one, which saves the server a signature and the client its
+//! verification.
 //!
 //! ```text
 //!  | salt 16 bytes | sealed session | tag 16 bytes |
 //! ```
 //!
-//! What always holds: each ticket has a key of its own, which follows from its salt and the certificate's private key. So it is good at every
-//! gateway that has this certificate, and after a restart. Who had that key could speak for the server anyway; what was said in a session he
-//! would not learn, for every session agrees on new keys, with a ticket too.
+//! Invariant: each ticket has its own key, derived from its salt and the certificate's private key. A ticket is
+//! therefore valid at every gateway with this certificate, and across restarts.
+//!
+//! An attacker with that private key could impersonate the server anyway. They could not decrypt a session, because
+//! every session negotiates fresh keys, even with a ticket.
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac;
@@ -15,17 +18,17 @@ use rustls_pki_types::PrivateKeyDer;
 
 use crate::auth::derived_key;
 
-/// Of what makes a ticket's key its own.
+/// Length of the salt that makes each ticket's key unique.
 const SALT_BYTES: usize = 16;
 /// Clients forget a ticket after a day.
 const LIFETIME_SECONDS: u32 = 24 * 60 * 60;
 
-/// Makes tickets and opens them.
+/// Encrypts and decrypts tickets.
 #[derive(Debug)]
 pub(super) struct Tickets(hmac::Key);
 
 impl Tickets {
-    /// Those of a certificate with this key.
+    /// Derives the ticket secret from a certificate's private key.
     pub(super) fn of(certificate: &PrivateKeyDer<'_>) -> Tickets {
         Tickets(derived_key(certificate.secret_der(), b"skein tls tickets 1"))
     }
@@ -36,7 +39,7 @@ impl Tickets {
     }
 }
 
-/// A key seals once.
+/// A fixed nonce is safe, because each key encrypts only once.
 fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; NONCE_LEN])
 }

@@ -1,4 +1,5 @@
-//! Listens: accepts sockets, makes them quick, wraps them in TLS when there is a certificate, hands them to drivers.
+//! The client listener. Accepts sockets, sets `TCP_NODELAY`, adds TLS if there is a certificate, and hands them to
+//! connection drivers.
 
 mod tcp;
 mod tls;

@@ -11,12 +11,12 @@ use crate::wire::convert;
 use crate::wire::frame::{self, FLAG_PUSH};
 use crate::wire::operation::Operation;
 
-/// Before accepting again when the system has no more sockets to give.
+/// Delay after a failed accept, as when the system is out of file descriptors.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
-/// When somebody who was turned away should come back.
+/// Retry delay for a client rejected at the connection limit.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
-/// The next socket; `None` when no more are wanted.
+/// Accepts the next socket. Returns `None` once the gateway is stopping.
 pub(super) async fn next(listener: &TcpListener, stopping: &CancellationToken) -> Option<TcpStream> {
     loop {
         let accepted = tokio::select! {
@@ -25,7 +25,8 @@ pub(super) async fn next(listener: &TcpListener, stopping: &CancellationToken) -
         };
         match accepted {
             Ok((stream, _)) => {
-                // Frames are written whole, waiting for more would only delay them. A socket that refuses is slow, not wrong.
+                // Frames are written whole, so Nagle's algorithm would only delay them. If this fails, the socket is
+                // slower but still correct.
                 let _ = stream.set_nodelay(true);
                 return Some(stream);
             }

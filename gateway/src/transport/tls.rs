@@ -1,7 +1,7 @@
-//! TLS around a socket.
+//! Server-side TLS handshakes.
 //!
-//! What always holds: keys are agreed on and signed for in turns, so that thousands who come at once leave room for those who are connected;
-//! no turn is as long as a client makes it, for nothing of it waits for him.
+//! Invariants: key exchange and signing are throttled, so thousands of simultaneous handshakes leave CPU time for
+//! connected clients. A permit is never held while waiting for the client, so a client cannot prolong it.
 
 use std::io;
 use std::sync::Arc;
@@ -19,35 +19,37 @@ use tokio_rustls::{Accept, LazyConfigAcceptor, StartHandshake};
 
 use crate::auth::Turns;
 
-/// What all handshakes share.
+/// State shared by all handshakes.
 pub(super) struct Handshakes {
     config: Arc<ServerConfig>,
     signing: Turns,
 }
 
 impl Handshakes {
-    /// To be called inside the runtime that serves.
+    /// Must be called inside the serving runtime.
     pub(super) fn new(config: Arc<ServerConfig>) -> Handshakes {
-        // Half of the threads, for one handshake takes as long as dozens of messages: the others are for those who talk.
+        // Use half of the threads and leave the rest for live traffic, because one handshake costs as much as dozens of
+        // messages.
         let threads = Handle::current().metrics().num_workers();
         Handshakes { config, signing: Turns::of((threads / 2).max(1)) }
     }
 
-    /// The handshake. It and its stream are boxed, for every connection's task has room for them, with TLS or without.
+    /// Performs the handshake. Its future and stream are boxed, since otherwise every connection's task would reserve
+    /// space for them, even without TLS.
     pub(super) async fn accept(&self, stream: TcpStream, limits: &Limits) -> io::Result<Box<TlsStream<TcpStream>>> {
         let within = Duration::from_secs(limits.handshake_seconds);
         Box::pin(self.shake(stream, within)).await.map(Box::new)
     }
 
-    /// A client says two things, and has as long for each.
+    /// The client sends two flights, and `within` applies to each.
     async fn shake(&self, stream: TcpStream, within: Duration) -> io::Result<TlsStream<TcpStream>> {
         let hello = timeout(within, LazyConfigAcceptor::new(Acceptor::default(), stream)).await??;
         let answer = self.signing.take(|| self.answer(hello)).await?;
         timeout(within, answer).await?
     }
 
-    /// All that takes long of a handshake, but for the few clients that have to say hello again with other keys. Not for who has gone while he
-    /// waited: he is back already, and has another turn.
+    /// Does the expensive part of the handshake, except for the few clients that must repeat their hello with other
+    /// keys. Skips a client that disconnected while waiting: it has already reconnected and is queued again.
     fn answer(&self, hello: StartHandshake<TcpStream>) -> io::Result<Accept<TcpStream>> {
         let said_more = hello.io.peek(&mut [0]).now_or_never();
         match said_more.transpose()? {

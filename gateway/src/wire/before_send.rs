@@ -1,4 +1,4 @@
-//! What whoever is asked before a message is taken gets, and what he answers: JSON both ways.
+//! The pre-send hook's request and response formats. Both are JSON.
 
 use bytes::Bytes;
 use fanout::before_send::{Question, Verdict};
@@ -8,10 +8,10 @@ use serde::Deserialize;
 
 use super::{convert, json, proto};
 
-/// Letters of a reason that a sender is told.
+/// Maximum length of the refusal reason that is passed to the sender.
 const REASON_CHARS_MAX: usize = 200;
 
-/// The question about some messages.
+/// Encodes the hook request for a batch of messages.
 pub fn question(questions: &[Question]) -> Bytes {
     json::told("BeforeSend", &proto::BeforeSend { messages: questions.iter().map(asked).collect() })
 }
@@ -44,7 +44,7 @@ enum Said {
     },
 }
 
-/// What an answer says; `None`: it makes no sense.
+/// Parses the hook's response. Returns `None` if it is malformed.
 pub fn verdicts(answer: &[u8]) -> Option<Vec<Verdict>> {
     let Answer { verdicts } = serde_json::from_slice(answer).ok()?;
     Some(verdicts.into_iter().map(verdict).collect())

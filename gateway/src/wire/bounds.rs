@@ -1,12 +1,14 @@
-//! Which limit bounds each text and each list of a request; `/openapi.json` tells it with the field.
+//! The limit that bounds each string and list in a request. `/openapi.json` reports it with the field.
 //!
-//! What always holds, for a test walks all requests: no text, run of bytes or list is without a line here, but for ids of 16 bytes, and every
-//! operation that takes it lists the limit as its own. `frame_bytes` holds for all requests; it stands alone where a value is only looked up or
-//! compared, or has one form: no more of it is kept than there is already.
+//! Invariants, checked by a test over all requests: every string, byte string and list appears here, except 16-byte
+//! ids. Every operation that accepts the field lists the limit as its own.
+//!
+//! `frame_bytes` applies to all requests. It is the only bound for a value that is just looked up or compared, or that
+//! has a fixed format, because such a value adds nothing to what is stored.
 
 use prost_reflect::FieldDescriptor;
 
-/// Limits by their names in the tables, and what each bounds.
+/// Each limit's name, and the fields it bounds.
 const BOUNDS: &[(&str, &[&str])] = &[
     (
         "frame_bytes",
@@ -80,7 +82,7 @@ const BOUNDS: &[(&str, &[&str])] = &[
     ("bot_key_name_bytes", &["AddBotKey.name"]),
 ];
 
-/// The limit that bounds what a client writes into a field; `None`: nobody writes there, or it has one length.
+/// The limit that bounds a field. `None` if clients never write the field, or it has a fixed length.
 pub(crate) fn limit_of(field: &FieldDescriptor) -> Option<&'static str> {
     let name = (field.parent_message().name(), field.name());
     let is_it = |bounded: &&str| bounded.split_once('.') == Some(name);

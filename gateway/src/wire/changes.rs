@@ -1,4 +1,4 @@
-//! What becomes of messages, between the wire and the types of the parts below; clients use both ways.
+//! Conversions for edits and reactions between wire messages and internal types. Clients use both directions.
 
 use fanout::{Changes, ReactionCount, extras};
 use logstore::id::TimeMs;
@@ -7,7 +7,7 @@ use sequencer::state::{EditBody, ReactedBody, Reaction};
 
 use super::proto;
 
-/// What a record says beside its content, and that: of an edit those that its message has now.
+/// Splits a record's body into its extras and content. For an edit, these are the message's new ones.
 pub fn parts<'a>(head: &RecordHead, body: &'a [u8]) -> (&'a [u8], &'a [u8]) {
     match head.kind {
         RecordKind::EDIT => EditBody::decode(body).map_or((&[], &[]), |edit| extras::split(edit.kind, edit.content)),
@@ -15,12 +15,12 @@ pub fn parts<'a>(head: &RecordHead, body: &'a [u8]) -> (&'a [u8], &'a [u8]) {
     }
 }
 
-/// Which message an edit gives its content to.
+/// Decodes which message an edit record applies to.
 pub fn edited(body: &[u8]) -> Option<proto::Edited> {
     EditBody::decode(body).map(|edit| proto::Edited { seq_id: edit.seq.0, kind: u32::from(edit.kind.plain().0) })
 }
 
-/// What reactions have come to.
+/// Decodes a reaction record.
 pub fn reacted(body: &[u8]) -> Option<proto::Reacted> {
     let ReactedBody { seq, change, counts } = ReactedBody::decode(body)?;
     let (reaction, removed) = change.map_or_else(Default::default, |change| (change.text, !change.is_added));
@@ -28,7 +28,7 @@ pub fn reacted(body: &[u8]) -> Option<proto::Reacted> {
     Some(proto::Reacted { seq_id: seq.0, reaction, removed, counts: counts.into_iter().map(count).collect() })
 }
 
-/// What has become of a message; `None`: nothing.
+/// Encodes a message's edits and reactions. `None` if it has none.
 pub fn to_wire(changes: &Changes) -> Option<proto::Changes> {
     let count =
         |one: &ReactionCount| proto::ReactionCount { reaction: one.text.clone(), count: one.count, mine: one.is_own };
@@ -44,7 +44,7 @@ pub fn of_wire(changes: proto::Changes) -> Changes {
     Changes { edits: changes.edits, edited_at: TimeMs(changes.edited_at_ms), reactions: counts(changes.reactions) }
 }
 
-/// How many have reacted with what.
+/// Decodes reaction counts.
 pub fn counts(counts: Vec<proto::ReactionCount>) -> Vec<ReactionCount> {
     let count = |one: proto::ReactionCount| ReactionCount { text: one.reaction, count: one.count, is_own: one.mine };
     counts.into_iter().map(count).collect()

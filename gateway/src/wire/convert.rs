@@ -1,5 +1,5 @@
-//! Between the generated bodies and the types of the parts below. Nothing generated goes further than here and
-//! `operation/`.
+//! Conversions between the generated protobuf messages and internal types. The generated types are not passed below
+//! this module and `operation/`.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -20,19 +20,19 @@ use super::{changes, proto, record};
 use crate::operation::encode;
 use crate::session::Issued;
 
-/// An id of 16 bytes.
+/// Decodes a 16-byte id.
 pub fn id16(bytes: &[u8], field: &str) -> Result<u128, Fault> {
     let bytes = <[u8; 16]>::try_from(bytes)
         .map_err(|_| Fault::new(Code::BadField, format!("{field} has {} bytes, not 16", bytes.len())))?;
     Ok(u128::from_be_bytes(bytes))
 }
 
-/// The conversation a request names.
+/// Decodes a request's conversation id.
 pub fn conversation_id(bytes: &Bytes) -> Result<ConversationId, Fault> {
     id16(bytes, "conversation").map(ConversationId)
 }
 
-/// The request id that makes a retry the same request.
+/// Decodes a request id, which makes retries idempotent.
 pub fn request_id(bytes: &Bytes) -> Result<ClientMsgId, Fault> {
     id16(bytes, "request_id").map(ClientMsgId)
 }
@@ -42,7 +42,7 @@ pub fn id_bytes(id: u128) -> Bytes {
     Bytes::copy_from_slice(&id.to_be_bytes())
 }
 
-/// The users a request names.
+/// Decodes a request's user ids.
 pub fn users(ids: Vec<u64>) -> Vec<UserId> {
     ids.into_iter().map(UserId).collect()
 }
@@ -56,7 +56,8 @@ pub fn error(fault: &Fault) -> proto::Error {
     }
 }
 
-/// A refusal, read. A code that only a newer node knows is told as it is said to be: of the moment, or not.
+/// Decodes a refusal. An unknown code from a newer node becomes `Timeout` if it has a retry delay, and `Internal`
+/// otherwise.
 pub fn fault(error: proto::Error) -> Fault {
     let retry_after = Duration::from_millis(error.retry_after_ms);
     let unknown = if retry_after.is_zero() { Code::Internal } else { Code::Timeout };
@@ -84,7 +85,7 @@ pub fn user_ref((user, name): (UserId, String)) -> proto::UserRef {
     proto::UserRef { user: user.0, name }
 }
 
-/// A conversation that something is to be imported into.
+/// The state of a conversation that is the target of an import.
 pub fn found_conversation(found: &FoundConversation) -> proto::ImportPlace {
     proto::ImportPlace {
         conversation: id_bytes(found.conversation.0),
@@ -113,7 +114,7 @@ pub fn signal(body: SignalBody) -> proto::Signal {
     proto::Signal { news: u32::from(news.number()), about: about.0, text, content }
 }
 
-/// An erasure that is not done.
+/// An unfinished erasure.
 pub fn erasure(status: &ErasureStatus) -> proto::Erasure {
     proto::Erasure {
         shard: slot(status.shard),
@@ -125,13 +126,13 @@ pub fn erasure(status: &ErasureStatus) -> proto::Erasure {
     }
 }
 
-/// What retention has removed of a shard.
+/// The result of a retention sweep on one shard.
 pub fn swept(swept: &Swept) -> proto::SweptShard {
     let Swept { shard, trims, messages, held_back, complete } = *swept;
     proto::SweptShard { shard: slot(shard), trims, messages, held_back, complete }
 }
 
-/// A merge or rewrite that is due.
+/// A compaction that is due.
 pub fn compact_plan(plan: &CompactPlan) -> proto::CompactPlan {
     proto::CompactPlan {
         shard: slot(plan.shard),
@@ -145,7 +146,7 @@ pub fn compact_plan(plan: &CompactPlan) -> proto::CompactPlan {
     }
 }
 
-/// A record, where it is one of few; deliveries and pages are written by [`record::put_element`].
+/// Encodes a single record. Deliveries and pages use the faster [`record::put_element`].
 pub fn record(record: &Record) -> proto::Record {
     let head = &record.head;
     let said = record::Said::of(head, &record.body);
@@ -176,7 +177,7 @@ pub fn record(record: &Record) -> proto::Record {
     }
 }
 
-/// A row of the list.
+/// A row of the conversation list.
 pub fn conversation(summary: &ConversationSummary) -> proto::Conversation {
     proto::Conversation {
         conversation: id_bytes(summary.conversation.0),
@@ -218,7 +219,7 @@ pub fn members(page: MembersPage) -> proto::MemberList {
     }
 }
 
-/// What a member may do, by its number.
+/// The wire number of a group role.
 pub fn role_number(role: Role) -> u32 {
     match role {
         Role::Owner => 1,
@@ -237,12 +238,12 @@ pub fn role(number: u32) -> Result<Role, Fault> {
     }
 }
 
-/// The moves a request names.
+/// Decodes a request's cursor moves.
 pub fn cursor_moves(cursors: &proto::Cursors) -> Result<Vec<(ConversationId, SeqId)>, Fault> {
     cursors.moves.iter().map(|m| Ok((conversation_id(&m.conversation)?, SeqId(m.seq_id)))).collect()
 }
 
-/// A moved cursor, told to others.
+/// Encodes a moved cursor as a receipt.
 pub fn receipt(moved: &CursorMoved) -> proto::Receipt {
     proto::Receipt {
         conversation: id_bytes(moved.conversation.0),
@@ -253,7 +254,7 @@ pub fn receipt(moved: &CursorMoved) -> proto::Receipt {
     }
 }
 
-/// The same, read. It tells of records, not of how many count.
+/// Decodes a receipt. It carries seq_ids, not ordinals.
 pub fn moved(receipt: &proto::Receipt) -> Result<CursorMoved, Fault> {
     Ok(CursorMoved {
         conversation: conversation_id(&receipt.conversation)?,
@@ -265,7 +266,7 @@ pub fn moved(receipt: &proto::Receipt) -> Result<CursorMoved, Fault> {
     })
 }
 
-/// What a member keeps for himself.
+/// Encodes a member's private state for a conversation.
 pub fn kept(kept: &Kept) -> proto::Kept {
     proto::Kept {
         marks: Some(marks(kept.marks)),
@@ -275,14 +276,14 @@ pub fn kept(kept: &Kept) -> proto::Kept {
     }
 }
 
-/// The same, read.
+/// Decodes a member's private state for a conversation.
 pub fn kept_of(kept: proto::Kept) -> Kept {
     let marks = marks_of(kept.marks.unwrap_or_default());
     let draft = draft_of(kept.draft);
     Kept { marks, visible_from: SeqId(kept.visible_from), hidden: SeqId(kept.hidden_seq), draft }
 }
 
-/// What somebody has begun to write, read.
+/// Decodes a draft. Empty text means none.
 pub fn draft_of(text: String) -> Option<Arc<str>> {
     (!text.is_empty()).then(|| text.into())
 }
@@ -292,14 +293,15 @@ fn marks(marks: Marks) -> proto::Marks {
     proto::Marks { pinned, muted_until_ms: muted_until.0, archived, unread, hidden_below: hidden_below.0 }
 }
 
-/// How a member keeps a conversation, read.
+/// Decodes a member's conversation settings.
 pub fn marks_of(marks: proto::Marks) -> Marks {
     let proto::Marks { pinned, muted_until_ms, archived, unread, hidden_below } = marks;
     let (muted_until, hidden_below) = (TimeMs(muted_until_ms), Ordinal(hidden_below));
     Marks { pinned, muted_until, archived, unread, hidden_below }
 }
 
-/// Something of the moment as the push that tells it; that connections are to close is none.
+/// Encodes an ephemeral hint as a push. An instruction to close connections is not a push, and is returned as the
+/// error.
 pub fn hint(hint: &Hint) -> Result<(Operation, BytesMut), &Fault> {
     match hint {
         Hint::Typing { conversation, user } => {
@@ -313,7 +315,7 @@ pub fn hint(hint: &Hint) -> Result<(Operation, BytesMut), &Fault> {
     }
 }
 
-/// How present somebody is.
+/// Encodes a user's presence.
 pub fn presence(presence: &Presence) -> proto::Presence {
     let standing = match presence.standing {
         Standing::Offline => 0,
@@ -323,7 +325,7 @@ pub fn presence(presence: &Presence) -> proto::Presence {
     proto::Presence { user: presence.user.0, standing, last_seen_ms: presence.last_seen.0 }
 }
 
-/// The same, read.
+/// Decodes a user's presence.
 pub fn presence_of(presence: &proto::Presence) -> Presence {
     let standing = match presence.standing {
         0 => Standing::Offline,
@@ -346,7 +348,7 @@ pub fn device(device: &Device) -> proto::Device {
     }
 }
 
-/// The same, read, as one of a gateway.
+/// Decodes a device that is connected to `gateway`.
 pub fn device_of(device: proto::Device, gateway: GatewayId) -> Device {
     Device {
         gateway,
@@ -359,7 +361,7 @@ pub fn device_of(device: proto::Device, gateway: GatewayId) -> Device {
     }
 }
 
-/// The class of a number; one that is not known is another one.
+/// Decodes a device class. Unknown numbers map to `Other`.
 pub fn device_class(number: u32) -> DeviceClass {
     use DeviceClass::{Desktop, Other, Phone, Tablet, Web};
     [Phone, Tablet, Desktop, Web].into_iter().find(|class| *class as u32 == number).unwrap_or(Other)
@@ -376,17 +378,17 @@ pub fn readers(page: ReadersPage) -> proto::ReaderList {
     }
 }
 
-/// A shard's number in cursors. Clients keep it without knowing what it is.
+/// A shard's number in cursors. It is opaque to clients.
 pub fn slot(shard: ShardId) -> u32 {
     u32::from(shard.0)
 }
 
-/// How far one slot has been told.
+/// Encodes one slot's cursor position.
 pub fn step(shard: ShardId, told: LogIndex) -> proto::CursorStep {
     proto::CursorStep { slot: slot(shard), value: told.0 }
 }
 
-/// What lies in a shard's segments once it is sealed.
+/// A summary of a shard's segments after a seal.
 pub fn sealed_shard(manifest: &Manifest, seals: u64, took: Duration) -> proto::SealedShard {
     let segments = manifest.segments();
     proto::SealedShard {
@@ -400,7 +402,7 @@ pub fn sealed_shard(manifest: &Manifest, seals: u64, took: Duration) -> proto::S
     }
 }
 
-/// A shard's figures.
+/// A shard's status.
 pub fn shard_info(status: &ShardStatus) -> proto::ShardInfo {
     proto::ShardInfo {
         shard: slot(status.shard),
@@ -421,7 +423,7 @@ pub fn level(number: u32) -> sequencer::Level {
     sequencer::Level(u16::try_from(number).unwrap_or(u16::MAX)).max(sequencer::Level::FIRST)
 }
 
-/// What is wrong with a shard, if anything is.
+/// A shard's problems, if it has any.
 pub fn shard_troubles(shard: ShardId, troubles: Vec<String>) -> Option<proto::ShardTroubles> {
     (!troubles.is_empty()).then(|| proto::ShardTroubles { shard: slot(shard), troubles })
 }

@@ -1,4 +1,4 @@
-//! The frame: a fixed header that is parsed without protobuf, and a body that is not looked at here.
+//! The frame format: a fixed header, parsed without protobuf, and a body that is opaque here.
 //!
 //! ```text
 //!  0               4    5      6           8               12
@@ -9,7 +9,7 @@
 //!    this field                              pushes
 //! ```
 //!
-//! What always holds: a length is checked before anything is allocated for it.
+//! Invariant: a length is checked before anything is allocated for it.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -17,7 +17,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 pub const HEADER_BYTES: usize = 12;
 /// The protocol version in every header.
 pub const VERSION: u8 = 1;
-/// Largest frame a server accepts, header included: what messaging servers commonly allow a stanza.
+/// Largest frame a server accepts, header included. Matches the stanza size that messaging servers commonly allow.
 pub const CLIENT_FRAME_BYTES_MAX: usize = 64 << 10;
 /// Largest frame a client accepts, header included: a page of history or a batch of deliveries.
 pub const SERVER_FRAME_BYTES_MAX: usize = 1 << 20;
@@ -26,7 +26,7 @@ pub const SERVER_FRAME_BYTES_MAX: usize = 1 << 20;
 pub const FLAG_RESPONSE: u8 = 1;
 /// Flag: the body is an `Error`.
 pub const FLAG_ERROR: u8 = 2;
-/// Flag: the server speaks unasked.
+/// Flag: this is a push, sent by the server without a request.
 pub const FLAG_PUSH: u8 = 4;
 
 /// A header without its length.
@@ -51,29 +51,29 @@ pub struct Frame {
     pub body: Bytes,
 }
 
-/// Why bytes are not a frame; the connection cannot go on.
+/// A framing error. The connection cannot continue after one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// The length field is below the header's own rest.
+    /// The length field is too small to cover the rest of the header.
     #[error("frame length {length} is shorter than a header")]
     TooShort {
-        /// What the length field says.
+        /// The value of the length field.
         length: u32,
     },
     /// The length field is above the limit.
     #[error("frame of {length} bytes exceeds the limit of {limit}")]
     TooLong {
-        /// What the length field says.
+        /// The value of the length field.
         length: u32,
         /// Largest allowed, length field excluded.
         limit: u32,
     },
-    /// Not version 1.
+    /// The protocol version is not 1.
     #[error("protocol version {found}; this side speaks {known}")]
     Version {
-        /// In the header.
+        /// The version in the header.
         found: u8,
-        /// Ours.
+        /// The supported version.
         known: u8,
     },
 }

@@ -1,4 +1,4 @@
-//! What is said of a group, between the wire and the types of the parts below; clients use both ways.
+//! Conversions for group changes and settings between wire messages and internal types. Clients use both directions.
 
 use fanout::service::GroupInfo;
 use fanout::{Code, Fault};
@@ -14,7 +14,7 @@ fn numbers(users: Vec<UserId>) -> Vec<u64> {
     users.into_iter().map(|user| user.0).collect()
 }
 
-/// What changed of a group.
+/// Encodes a group change.
 pub fn edited_to_wire(what: GroupEdited) -> proto::GroupEdited {
     let of = |users| proto::GroupUsers { users: numbers(users) };
     let what = match what {
@@ -40,7 +40,7 @@ pub fn edited_to_wire(what: GroupEdited) -> proto::GroupEdited {
     proto::GroupEdited { what: Some(what) }
 }
 
-/// The inverse of [`edited_to_wire`]; `None`: something newer.
+/// The inverse of [`edited_to_wire`]. Returns `None` for a change from a newer version.
 pub fn edited(edited: proto::GroupEdited) -> Option<GroupEdited> {
     Some(match edited.what? {
         What::Set(wire) => GroupEdited::Set(set(wire).ok()?),
@@ -63,7 +63,7 @@ pub fn edited(edited: proto::GroupEdited) -> Option<GroupEdited> {
     })
 }
 
-/// Settings that change.
+/// Encodes the settings to change.
 pub fn set_to_wire(set: GroupSet) -> proto::GroupSet {
     proto::GroupSet {
         name: set.name,
@@ -93,17 +93,17 @@ pub fn set(set: proto::GroupSet) -> Result<GroupSet, Fault> {
     })
 }
 
-/// The name of a link.
+/// Decodes a join link's id.
 pub fn link_id(bytes: &[u8]) -> Result<LinkId, Fault> {
     id16(bytes, "link_id").map(LinkId)
 }
 
-/// Who are admins now, or no more.
+/// Decodes a grant or revocation of the admin role.
 pub fn roles(roles: proto::GroupRoles) -> GroupEdited {
     GroupEdited::Roles { admin: roles.admin, users: users(roles.users) }
 }
 
-/// Who may not write.
+/// Decodes a mute.
 pub fn muted(muted: &proto::GroupMuted) -> GroupEdited {
     GroupEdited::Muted { user: UserId(muted.user), until: TimeMs(muted.until_ms) }
 }
@@ -129,7 +129,7 @@ fn joining(number: u32) -> Result<Joining, Fault> {
     }
 }
 
-/// What a reader may know of a group.
+/// Encodes the group details that are visible to the reader.
 pub fn info(group: ConversationId, info: GroupInfo) -> proto::GroupInfo {
     let GroupInfo { name, owner, member_count, role, has_confirmed, settings } = info;
     let GroupSettings { avatar, description, announcement, joining, shows_history, admins_post, .. } = settings;

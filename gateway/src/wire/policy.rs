@@ -1,29 +1,29 @@
-//! Who may write to somebody, and who sees whether he is there, as `FriendPolicy` says it.
+//! Conversions for `FriendPolicy`, which sets who may write to a user and who may see their presence.
 
 use fanout::{Code, Fault};
 use sequencer::state::{WhoMayWrite, WhoSees};
 
 use super::proto;
 
-/// Either may be left open.
+/// The two settings. Either may be unset.
 pub type Said = (Option<WhoMayWrite>, Option<WhoSees>);
 
 const WRITERS: [WhoMayWrite; 3] = [WhoMayWrite::Everyone, WhoMayWrite::Friends, WhoMayWrite::Nobody];
 const VIEWERS: [WhoSees; 3] = [WhoSees::WhoMayWrite, WhoSees::Friends, WhoSees::Nobody];
 
-/// A body that says it.
+/// Encodes the settings.
 pub fn body((writers, viewers): Said) -> proto::FriendPolicy {
     proto::FriendPolicy { who: number(&WRITERS, writers), presence: number(&VIEWERS, viewers) }
 }
 
-/// What a body says.
+/// Decodes the settings.
 pub fn said(body: &proto::FriendPolicy) -> Result<Said, Fault> {
     let writers = value(&WRITERS, body.who, "who: 1 everyone, 2 friends, 3 nobody")?;
     let viewers = value(&VIEWERS, body.presence, "presence: 1 who may write, 2 friends, 3 nobody")?;
     Ok((writers, viewers))
 }
 
-/// 0 says nothing.
+/// The wire number of a value. 0 means unset.
 fn number<T: PartialEq>(all: &[T], value: Option<T>) -> u32 {
     let place = value.and_then(|value| all.iter().position(|one| *one == value));
     place.map_or(0, |place| place as u32 + 1)

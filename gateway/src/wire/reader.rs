@@ -1,6 +1,6 @@
-//! Reads protobuf fields out of a slice, where they lie: for the two bodies of the hot path, and for answers that are written as JSON.
+//! A zero-copy protobuf field reader, used for the two hot-path bodies and for responses written as JSON.
 //!
-//! What always holds: nothing is read beyond the slice, nothing panics, nothing is allocated.
+//! Invariants: it never reads beyond the slice, panics or allocates.
 
 /// A field's key and where its value is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,8 +64,8 @@ impl<'a> Reader<'a> {
         Ok(Some(field))
     }
 
-    /// Passes over a group and those in it. They ended with proto2, but prost takes them among fields that it does not know: so what is stored
-    /// may have some. Which one ends is not asked, for nothing in them counts.
+    /// Skips a group, including nested ones. Groups were dropped after proto2, but prost accepts them as unknown
+    /// fields, so stored data may contain some. End tags are not matched to start tags, since the contents are ignored.
     fn skip_group(&mut self) -> Result<(), Malformed> {
         let mut open = 1usize;
         while open > 0 {
@@ -85,7 +85,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// What is left, if it is nothing but varints.
+    /// Reads the remaining bytes as a sequence of varints.
     pub(super) fn each_varint(&mut self, mut take: impl FnMut(u64)) -> Result<(), Malformed> {
         while self.at < self.end {
             take(self.varint()?);

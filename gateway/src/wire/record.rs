@@ -1,4 +1,4 @@
-//! A record on the wire, written by hand: every delivery is made of these.
+//! A hand-written protobuf encoder for records, which make up every delivery.
 //!
 //! ```text
 //!  0a len  (field 1 of Deliver or HistoryReply: records)
@@ -8,7 +8,7 @@
 //!    a2 01 len group   f0 01 expires_at
 //! ```
 //!
-//! What is written is what prost would write: fields in order, those that are zero or empty left out.
+//! The output matches prost's: fields are in order, and zero or empty ones are omitted.
 
 use std::borrow::Cow;
 
@@ -51,25 +51,25 @@ const EXPIRES_AT: u64 = 30 << 3;
 /// Bytes of the two ids of 16 bytes with their keys and lengths.
 const IDS_BYTES: usize = 2 * 18;
 
-/// What a record says, by its kind.
+/// A record's kind-specific fields.
 #[derive(Default)]
 pub struct Said {
-    /// Of a record of kind membership.
+    /// Set for a membership record.
     pub membership: Option<proto::Membership>,
-    /// Of a record of kind recall.
+    /// Set for a recall record.
     pub recalled: Option<proto::Recalled>,
-    /// Of a record that says what changed of a group.
+    /// Set for a group change record.
     pub group: Option<proto::GroupEdited>,
-    /// Of an edit.
+    /// Set for an edit record.
     pub edited: Option<proto::Edited>,
-    /// Of a record that tells of reactions.
+    /// Set for a reaction record.
     pub reacted: Option<proto::Reacted>,
-    /// What has become of a message since.
+    /// The message's later edits and reactions.
     pub changes: Option<proto::Changes>,
 }
 
 impl Said {
-    /// What a body tells, for the kinds that have one of ours.
+    /// Decodes the body of a record whose kind has a server-defined format.
     pub fn of(head: &RecordHead, body: &[u8]) -> Said {
         match head.kind {
             RecordKind::MEMBERSHIP => {
@@ -85,7 +85,7 @@ impl Said {
         }
     }
 
-    /// Whether the body is told by this, and not as content.
+    /// Whether these fields replace the body, so that the record has no `content`.
     pub fn is_all(&self) -> bool {
         self.membership.is_some() || self.recalled.is_some() || self.group.is_some() || self.reacted.is_some()
     }
@@ -95,13 +95,14 @@ impl Said {
             + self.recalled.as_ref().map_or(0, |recalled| delimited_len(recalled.encoded_len()))
             + self.edited.as_ref().map_or(0, |edited| delimited_len(edited.encoded_len()))
             + self.reacted.as_ref().map_or(0, |reacted| delimited_len(reacted.encoded_len()))
-            // Their keys have a byte more.
+            // These two have two-byte keys.
             + self.changes.as_ref().map_or(0, |changes| 1 + delimited_len(changes.encoded_len()))
             + self.group.as_ref().map_or(0, |group| 1 + delimited_len(group.encoded_len()))
     }
 }
 
-/// What a record has for its content: the body, but for what is told otherwise; of signals a `Signal`.
+/// A record's `content` field: normally its body, empty if other fields replace the body, and an encoded `Signal` for
+/// signals.
 pub fn content<'a>(head: &RecordHead, body: &'a [u8], said: &Said) -> Cow<'a, [u8]> {
     match head.kind {
         _ if said.is_all() => Cow::default(),
@@ -113,13 +114,13 @@ pub fn content<'a>(head: &RecordHead, body: &'a [u8], said: &Said) -> Cow<'a, [u
     }
 }
 
-/// The ordinal of a message that [`put_element`] has written; `None` for a record that is no message.
+/// The ordinal of a message encoded by [`put_element`]. `None` if the record is not a message.
 pub fn ordinal_of_message(element: &[u8]) -> Option<Ordinal> {
     let (ordinal, kind) = ordinal_and_kind(element)?;
     kind.is_countable().then_some(ordinal)
 }
 
-/// Whether a record that [`put_element`] has written only says who is in a group, or what somebody is called there.
+/// Whether a record encoded by [`put_element`] is only a membership or nickname change.
 pub fn is_of_members(element: &[u8]) -> bool {
     match ordinal_and_kind(element).map(|(_, kind)| kind) {
         Some(RecordKind::GROUP_EDITED) => {
@@ -130,14 +131,14 @@ pub fn is_of_members(element: &[u8]) -> bool {
     }
 }
 
-/// The part of a `Record` that says what changed of a group.
+/// The group change field of a `Record`, for partial decoding.
 #[derive(Clone, PartialEq, Message)]
 struct OfGroup {
     #[prost(message, optional, tag = "20")]
     group: Option<proto::GroupEdited>,
 }
 
-/// The parts of a `Record` that say whom it is for; reading them takes no memory for the others.
+/// The fields of a `Record` that identify whom it mentions. Decoding only these allocates nothing for the others.
 #[derive(Clone, PartialEq, Message)]
 struct Calling {
     #[prost(fixed64, tag = "5")]
@@ -146,7 +147,7 @@ struct Calling {
     extras: Option<Extras>,
 }
 
-/// Whether a record that [`put_element`] has written is more for this user than for others. Nobody's own is.
+/// Whether a record encoded by [`put_element`] mentions or replies to this user. The user's own records never count.
 pub fn concerns(element: &[u8], user: UserId) -> bool {
     let calling = record_in(element).and_then(|(start, end)| Calling::decode(&element[start..end]).ok());
     calling.is_some_and(|Calling { sender, extras }| {
@@ -154,7 +155,7 @@ pub fn concerns(element: &[u8], user: UserId) -> bool {
     })
 }
 
-/// Where the record of an element is.
+/// The byte range of the record within an element.
 fn record_in(element: &[u8]) -> Option<(usize, usize)> {
     match Reader::new(element, 0, element.len()).next() {
         Ok(Some(Field::Bytes { start, end, .. })) => Some((start, end)),
@@ -180,7 +181,7 @@ pub fn put_element(out: &mut BytesMut, head: &RecordHead, body: &[u8]) {
     put_said(out, head, body, Said::of(head, body));
 }
 
-/// The same for a message of which something has become.
+/// Like `put_element`, for a message that has edits or reactions.
 pub fn put_changed(out: &mut BytesMut, head: &RecordHead, body: &[u8], changes: &Changes) {
     put_said(out, head, body, Said { changes: changes::to_wire(changes), ..Said::default() });
 }
@@ -249,7 +250,7 @@ fn encoded_len(head: &RecordHead, content: &[u8], said: &Said) -> usize {
         + if content.is_empty() { 0 } else { delimited_len(content.len()) }
         + varint_len(u64::from(head.body == BodyPlace::Removed))
         + said.encoded_len()
-        // Its key has a byte more.
+        // This field has a two-byte key.
         + if head.expires == TimeMs(0) { 0 } else { 1 + varint_len(head.expires.0) }
 }
 

@@ -1,7 +1,7 @@
-//! The rows that clients are told when they attach, as bytes.
+//! Encoded conversation rows, which clients receive when they attach.
 //!
-//! What always holds: a row is encoded where its shard is, and passed on as it is. Decoded, thousands of them would take several times their
-//! bytes of memory in each process between there and the client.
+//! Invariant: a row is encoded on its shard's node and forwarded unchanged. Decoded, thousands of rows would take
+//! several times their encoded size in every process on the way to the client.
 
 use bytes::{Bytes, BytesMut};
 use fanout::service::ConversationSummary;
@@ -14,14 +14,14 @@ use super::reader::{Field, Reader};
 /// Rows are written one after the other into buffers of this size.
 const BUFFER_BYTES: usize = 8 << 10;
 
-/// A conversation as its member is told of it.
+/// A conversation, as sent to one of its members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// Which it is.
+    /// The conversation's id.
     pub conversation: ConversationId,
-    /// The newest record that he may see.
+    /// The newest record that the member may see.
     pub head: SeqId,
-    /// A `Conversation` of the protocol.
+    /// An encoded `Conversation` message.
     pub bytes: Bytes,
 }
 
@@ -36,7 +36,7 @@ impl Row {
         summaries.iter().map(row).collect()
     }
 
-    /// Reads what has to be known of an encoded one, which comes first in it; `None`: it is no row.
+    /// Parses only the id and head, which come first in an encoded row. Returns `None` if the bytes are not a row.
     pub fn read(bytes: Bytes) -> Option<Row> {
         let (mut fields, mut conversation, mut head) = (Reader::new(&bytes, 0, bytes.len()), None, SeqId(0));
         while let Some(field) = fields.next().ok()? {

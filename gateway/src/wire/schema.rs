@@ -1,4 +1,4 @@
-//! What `proto/client.proto` says of its messages, to be read by a running program: names, types, and the words beside them.
+//! Runtime reflection for `proto/client.proto`: message names, field types and comments.
 
 use std::sync::LazyLock;
 
@@ -10,7 +10,7 @@ static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(&compiled[..]).expect("the build has compiled it")
 });
 
-/// By the path of what they are beside.
+/// The comments, keyed by the descriptor path of the item they document.
 static WORDS: LazyLock<HashMap<&'static [i32], String>> = LazyLock::new(|| {
     let sources = POOL.file_descriptor_protos().filter_map(|file| file.source_code_info.as_ref());
     let mut words = HashMap::new();
@@ -24,18 +24,18 @@ static WORDS: LazyLock<HashMap<&'static [i32], String>> = LazyLock::new(|| {
     words
 });
 
-/// A message that the table of operations names.
+/// The descriptor of a message named in the operation table.
 pub(crate) fn message(name: &str) -> MessageDescriptor {
     let found = POOL.get_message_by_name(&format!("skein.v1.{name}"));
     found.expect("a message that is not in client.proto does not compile")
 }
 
-/// All of them.
+/// The descriptors of all messages.
 pub(crate) fn messages() -> impl Iterator<Item = MessageDescriptor> {
     POOL.all_messages()
 }
 
-/// What stands beside a message or field, given by its path; empty: nothing.
+/// The comment on the message or field at `path`. Empty if there is none.
 pub(crate) fn words(path: &[i32]) -> &'static str {
     WORDS.get(path).map_or("", String::as_str)
 }

@@ -1,31 +1,32 @@
-//! What a bot's key is good for.
+//! Scopes: the permissions of a bot's API key.
 //!
-//! What always holds: which scope an operation needs follows from its row in the table of operations: what only reads needs `read`, and what
-//! changes something the scope of its area, the first word of its name. What is in no area here is for people.
+//! Invariant: the scope that an operation requires is derived from its row in the operation table. A read-only
+//! operation needs `read`. Any other needs the scope of its area, which is the first word of its name. Operations in
+//! areas not listed here are not available to bots.
 
 use fanout::{Code, Fault};
 
 use super::operation::{Effect, Operation, Who};
 
-/// A part of what a user may do.
+/// A subset of a user's permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Scope {
-    /// To be told what happens, to read it, and to say so.
+    /// Receive deliveries, read data, and send receipts.
     Read = 1,
-    /// To write messages, and what belongs to them.
+    /// Send messages, and related operations.
     Send = 2,
-    /// To make groups, and to change who is in them.
+    /// Create groups and change their members.
     Groups = 4,
-    /// The profile, friends, who is blocked.
+    /// Manage the profile, friends and blocked users.
     People = 8,
 }
 
 impl Scope {
-    /// All of them.
+    /// All scopes.
     pub const ALL: [Scope; 4] = [Scope::Read, Scope::Send, Scope::Groups, Scope::People];
 
-    /// What it is called.
+    /// The scope's name.
     pub fn name(self) -> &'static str {
         match self {
             Scope::Read => "read",
@@ -36,12 +37,12 @@ impl Scope {
     }
 }
 
-/// Some of them.
+/// A set of scopes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Scopes(u8);
 
 impl Scopes {
-    /// Those of these names.
+    /// Parses scope names.
     pub fn named<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<Scopes, Fault> {
         let mut scopes = Scopes::default();
         for name in names {
@@ -52,17 +53,17 @@ impl Scopes {
         Ok(scopes)
     }
 
-    /// Those that these bits stand for; what only a newer version knows is none here.
+    /// Decodes a bit mask, ignoring bits that only a newer version knows.
     pub fn from_bits(bits: u32) -> Scopes {
         Scopes(Scope::ALL.into_iter().map(|scope| scope as u8).filter(|bit| bits & u32::from(*bit) != 0).sum())
     }
 
-    /// A bit for each.
+    /// The set as a bit mask.
     pub fn bits(self) -> u8 {
         self.0
     }
 
-    /// What they are called.
+    /// The scopes' names.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         Scope::ALL.into_iter().filter(move |scope| self.has(*scope)).map(Scope::name)
     }
@@ -71,7 +72,7 @@ impl Scopes {
         self.0 & scope as u8 != 0
     }
 
-    /// Whether a bot may ask for an operation whose key is good for these.
+    /// Checks that a key with these scopes may request an operation.
     pub fn check(self, operation: Operation) -> Result<(), Fault> {
         let missing = match operation.for_bots() {
             ForBots::Always => return Ok(()),
@@ -86,24 +87,24 @@ impl Scopes {
     }
 }
 
-/// Whether bots may ask for an operation.
+/// Whether bots may request an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ForBots {
-    /// By any key.
+    /// Allowed with any key.
     Always,
-    /// By one that is good for this.
+    /// Allowed with a key that has this scope.
     With(Scope),
-    /// Whatever the key.
+    /// Never allowed.
     Never,
 }
 
 impl Operation {
-    /// Whether bots may ask for it.
+    /// Whether bots may request this operation.
     pub fn for_bots(self) -> ForBots {
         let about = self.about();
         let area = about.name.split('.').next().unwrap_or_default();
         match area {
-            // Whether a key is still good is asked by this.
+            // `ListSessions` is how a key's validity is checked.
             _ if about.who == Who::Anybody || self == Operation::ListSessions => ForBots::Always,
             "account" | "device" | "bot" => ForBots::Never,
             _ if about.who != Who::User => ForBots::Never,
@@ -116,7 +117,7 @@ impl Operation {
         }
     }
 
-    /// Whether others read by it what the bot could read: its key has to be good for that, too.
+    /// Whether the operation shows others what the bot can read, so that it also requires the `read` scope.
     pub fn shows_others(self) -> bool {
         self == Operation::ForwardMessages
     }

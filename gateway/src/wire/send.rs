@@ -1,7 +1,7 @@
-//! The bodies of `message.send`, read and written by hand: they are most of what a gateway does.
+//! A hand-written codec for the `message.send` request and reply, which are most of a gateway's work.
 //!
-//! A body read here is what prost would read, and a reply written here is what prost would write; tests hold the two
-//! against each other. Contents are slices of the frame: nothing is copied, and one allocation serves all messages.
+//! It decodes and encodes as prost would, and tests compare the two. Message contents are slices of the frame, so they
+//! are not copied, and one allocation serves all messages.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use fanout::service::{Outgoing, SendOutcome};
@@ -14,12 +14,12 @@ use super::convert;
 use super::proto;
 use super::reader::{Field, Malformed, Reader};
 
-/// A send as it arrives. The messages' places in their pipelines (`n`) are still 0.
+/// A decoded send request. The messages' pipeline positions (`n`) are still 0.
 #[derive(Clone, Debug)]
 pub struct SendBody {
     /// The pipeline's epoch, also in every message.
     pub epoch: u32,
-    /// Whether the client wants to hear that the gateway has taken them.
+    /// Whether the client wants an `accepted` push.
     pub want_accepted: bool,
     /// In order.
     pub messages: Vec<Outgoing>,
@@ -38,7 +38,7 @@ pub fn decode(body: &Bytes, messages_max: usize) -> Result<SendBody, Fault> {
                     return Err(Fault::new(Code::TooMany, format!("more than {messages_max} messages in one send")));
                 }
                 if send.messages.is_empty() {
-                    // Most clients send messages of like size: one allocation for the frame.
+                    // Most clients send messages of similar size, so estimate the count and allocate once per frame.
                     send.messages.reserve(((body.len() - start) / (end - start + 2).max(1) + 1).min(messages_max));
                 }
                 send.messages.push(decode_message(body, start, end)?);
@@ -61,7 +61,7 @@ fn decode_message(body: &Bytes, start: usize, end: usize) -> Result<Outgoing, Fa
             Field::Bytes { number: 2, start, end } => client_msg_id = (start, end),
             Field::Varint { number: 3, value } => kind = value,
             Field::Bytes { number: 4, start, end } => content = (start, end),
-            // Prost would make one message of two; nobody sends two.
+            // prost would merge a repeated `extras` field. No client sends two, so that is rejected.
             Field::Bytes { number: 5, start, end } if extras == (0, 0) => extras = (start, end),
             Field::Varint { number: 1 | 2 | 4 | 5, .. } | Field::Bytes { number: 3 | 5, .. } => {
                 return Err(malformed(Malformed));
@@ -121,7 +121,7 @@ fn put_packed(out: &mut BytesMut, number: u8, values: impl Iterator<Item = u64> 
     values.for_each(|value| encode_varint(value, out));
 }
 
-/// Appends the push that says that the gateway has taken a send.
+/// Appends the `accepted` push for a send.
 pub fn encode_accepted(out: &mut BytesMut, request_id: u32, messages: usize) {
     let accepted = proto::Accepted { request_id, messages: messages as u32 };
     super::frame::encode(out, super::frame::FLAG_PUSH, super::operation::Operation::Accepted.number(), 0, &accepted);

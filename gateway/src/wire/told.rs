@@ -1,4 +1,4 @@
-//! What webhooks are told: `WebhookBody` of the protocol, as JSON.
+//! Webhook payloads: the protocol's `WebhookBody`, as JSON.
 
 use bytes::{Bytes, BytesMut};
 use fanout::hook::{Position, Told};
@@ -12,7 +12,7 @@ use super::{convert, json, proto, record};
 
 const BODY: &str = "WebhookBody";
 
-/// The body that tells of records of a shard.
+/// Builds the payload for a shard's records.
 pub fn records(told: &Told<'_>, records: &[Record]) -> Bytes {
     let event = |one: &Record| proto::WebhookEvent {
         r#type: type_of(one.head.kind).into(),
@@ -24,7 +24,7 @@ pub fn records(told: &Told<'_>, records: &[Record]) -> Bytes {
     json::told(BODY, &proto::WebhookBody { webhook: told.hook.into(), events, begun: told.begun.0, as_of_ms: 0 })
 }
 
-/// The body that tells who is there by `now`, and who is not.
+/// Builds the payload for users' presence as of `now`.
 pub fn presences(webhook: &str, presences: &[Presence], now: TimeMs) -> Bytes {
     let event = |one: &Presence| proto::WebhookEvent {
         r#type: "user.presence".into(),
@@ -44,7 +44,7 @@ fn type_of(kind: RecordKind) -> &'static str {
     }
 }
 
-/// The record as whoever reads the conversation gets it.
+/// The record as a reader of the conversation receives it.
 fn as_read(one: &Record) -> proto::Record {
     let mut page = BytesMut::new();
     record::put_element(&mut page, &one.head, &one.body);

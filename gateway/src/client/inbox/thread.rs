@@ -1,6 +1,6 @@
-//! One conversation as a device receives it: which record is handed on next, and what is held back until it comes.
+//! Receive state of one conversation: the next record to deliver, and the records held back until it arrives.
 //!
-//! What always holds: what is below `next` was handed on, or is not to be; `next` never falls.
+//! Invariants: every record below `next` has been delivered or never will be. `next` never decreases.
 
 use std::collections::BTreeMap;
 
@@ -12,19 +12,19 @@ use crate::client::{Event, Record};
 /// One conversation.
 #[derive(Default)]
 pub(super) struct Thread {
-    /// The record to hand on next; 0: the first that comes decides.
+    /// The seq_id to deliver next. 0 means start at the first record that arrives.
     pub next: u64,
-    /// Of the record before `next`; 0: not known.
+    /// The ordinal of the record before `next`, or 0 if unknown.
     pub ordinal: u64,
     /// The newest record that is known to exist.
     pub head: u64,
-    /// Of the newest row.
+    /// The `as_of` version of the newest conversation row received.
     pub as_of: u64,
     pub slot: Option<u32>,
     pub hole: Option<Box<Hole>>,
 }
 
-/// Something is missing at `next`.
+/// A gap in the received records, starting at `next`.
 pub(super) struct Hole {
     pub held: BTreeMap<u64, Record>,
     pub due_ms: u64,
@@ -33,7 +33,7 @@ pub(super) struct Hole {
 }
 
 impl Thread {
-    /// Notes which part of the cursor waits while a hole is open here.
+    /// Records which slot's cursor is held back while this conversation has a gap.
     pub fn belong_to(&mut self, slot: u32, slots: &mut BTreeMap<u32, Slot>) {
         if self.slot.is_none() {
             self.slot = Some(slot);
@@ -41,7 +41,7 @@ impl Thread {
         }
     }
 
-    /// The last record before the first one held, or the newest there is.
+    /// The end of the gap: the seq_id before the first held record, or the head if none is held.
     pub fn missing_upto(&self) -> u64 {
         let held = self.hole.as_ref().and_then(|hole| hole.held.first_key_value());
         held.map_or(self.head, |(&seq, _)| seq - 1)
@@ -58,7 +58,7 @@ impl Thread {
         out.push(Event::Record(record));
     }
 
-    /// Nothing visible is before `next`.
+    /// Skips ahead, because no remaining record before `next` is visible.
     pub fn skip_to(&mut self, next: u64) {
         if next > self.next {
             self.next = next;

@@ -1,4 +1,4 @@
-//! The task behind a session: one loop over everything that can happen to it.
+//! The background task of a session: a single event loop.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -20,10 +20,10 @@ use crate::client::{
     Refusal, SendOutcome, Welcome,
 };
 
-/// Reads of holes under way.
+/// Maximum number of gap reads in flight.
 const FILLS_MAX: usize = 4;
 
-/// The driver's ends of what it shares with the session's owner.
+/// The driver's ends of the channels it shares with the application.
 pub(super) struct Ends {
     pub(super) commands: mpsc::Receiver<Vec<(Outgoing, Owner)>>,
     pub(super) events: mpsc::Sender<Vec<Event>>,
@@ -31,7 +31,7 @@ pub(super) struct Ends {
     pub(super) observer: Box<dyn PushObserver>,
 }
 
-/// What the task owns.
+/// The task's state.
 pub(super) struct Driver {
     server: String,
     options: SessionOptions,
@@ -39,14 +39,14 @@ pub(super) struct Driver {
     inbox: Inbox,
     outbox: Outbox<Owner>,
     ends: Ends,
-    /// Events that wait for room.
+    /// Events waiting for room in the channel.
     out: Vec<Event>,
     started: Instant,
     senders_gone: bool,
     stall: Stall,
 }
 
-/// A connection that has been greeted.
+/// A connection that has completed `hello`.
 pub(super) struct Standing {
     connection: Connection,
     pushes: Pushes,
@@ -55,29 +55,29 @@ pub(super) struct Standing {
 
 type Answers<T> = FuturesUnordered<Pin<Box<dyn Future<Output = T> + Send>>>;
 
-/// What is awaited over one connection.
+/// The requests in flight on one connection.
 #[derive(Default)]
 struct UnderWay {
     sends: Answers<(u64, Result<Vec<SendOutcome>, Error>)>,
     fills: Answers<(Fill, Result<HistoryPage, Error>)>,
 }
 
-/// Everything that can happen to a session whose connection stands.
+/// An input to the event loop of a connected session.
 enum Action {
     Acked(u64, Result<Vec<SendOutcome>, Error>),
     Read(Fill, Result<HistoryPage, Error>),
     Pushed(Push),
     Given(Option<Vec<(Outgoing, Owner)>>),
     Closed(Error),
-    /// Time has passed, or events were given away.
+    /// A timer fired, or events were handed to the application.
     Nothing,
 }
 
-/// Why a connection is not followed any further.
+/// The reason for leaving a connection.
 enum Break {
-    /// Another may do better.
+    /// The connection was lost. A new one may succeed.
     Lost(Error, Duration),
-    /// Nobody wants this session any more, or it cannot go on.
+    /// The session was dropped or cannot continue.
     Over(Error),
 }
 
@@ -105,7 +105,7 @@ impl Driver {
         Ok((driver, standing))
     }
 
-    /// Runs until nobody wants the session, or it cannot go on; returns why.
+    /// Runs until the session is dropped or cannot continue, and returns the reason.
     pub(super) async fn run(&mut self, first: Standing) -> Error {
         let mut standing = first;
         loop {
@@ -155,7 +155,7 @@ impl Driver {
         Ok(Standing { connection, pushes, welcome })
     }
 
-    /// Tries until a connection stands, or the time for it is over.
+    /// Retries until a connection is established or `give_up_after` has elapsed.
     async fn reconnect(&mut self, lost: Error, told_wait: Duration) -> Result<Standing, Error> {
         let mut backoff = Backoff::new(self.options.backoff_base, self.options.backoff_max);
         let give_up_at = self.options.give_up_after.map(|after| Instant::now() + after);
@@ -208,7 +208,7 @@ impl Driver {
         tokio::select! {
             room = self.ends.events.reserve(), if !self.out.is_empty() => {
                 let events = std::mem::take(&mut self.out);
-                // Without anybody who takes events, sending goes on.
+                // Sending continues even if the event receiver was dropped.
                 let _ = room.map(|room| room.send(events));
                 Action::Nothing
             }
@@ -275,7 +275,7 @@ impl Driver {
                 self.tell_of_stall();
                 return Ok(());
             }
-            // The request itself is wrong: so is each of its messages.
+            // The whole request is invalid, so each of its messages is refused.
             Err(Error::Refused(refusal)) => vec![Err(refusal); self.options.batches.messages_max],
             Err(Error::TooLarge { bytes, limit }) => vec![Err(too_long(bytes, limit)); 1],
             Err(error) => return Err(error),
@@ -287,7 +287,7 @@ impl Driver {
                 let record = Record::of_own(&settled.message, *stored, welcome.user.id);
                 self.inbox.sent(record, now_ms, &mut self.out);
             }
-            // An owner that does not want to know is none of our business.
+            // The caller may have dropped the ticket.
             let _ = settled.owner.send(settled.outcome);
         }
         Ok(())
@@ -327,19 +327,19 @@ impl Driver {
                 *come_back_after = reconnect_after;
                 out.push(Event::Draining { reason });
             }
-            // The connection's end tells why it closed; the others are not asked for.
+            // The close reason is reported when the connection ends. A session does not request the other two.
             Push::Closing(_) | Push::Accepted { .. } | Push::Presences(_) => {}
         }
     }
 
-    /// Gives events away if there is room, without waiting.
+    /// Hands over events if the channel has room, without waiting.
     fn offer_events(&mut self) {
         if let Ok(room) = self.ends.events.try_reserve() {
             room.send(std::mem::take(&mut self.out));
         }
     }
 
-    /// When something is due that no message announces.
+    /// The next timer deadline of the inbox or outbox.
     fn deadline(&self) -> Option<Instant> {
         let due_ms = [self.inbox.next_due_ms(), self.outbox.next_due_ms()].into_iter().flatten().min()?;
         Some(self.started + Duration::from_millis(due_ms))
@@ -362,13 +362,13 @@ impl Driver {
     }
 }
 
-/// Why this device is to leave its place to another one. If it came back it would take that one's.
+/// Returns the refusal if this device was disconnected to make room for another. Reconnecting would displace that one.
 fn gives_way(action: &Action) -> Option<Refusal> {
     let Action::Pushed(Push::Closing(refusal)) = action else { return None };
     (refusal.code() == Some(Code::LimitReached)).then(|| refusal.clone())
 }
 
-/// Whether another attempt to connect may fare better.
+/// Whether another connection attempt might succeed.
 fn may_pass(error: &Error) -> bool {
     match error {
         Error::Refused(refusal) => is_answered_later(refusal),
@@ -389,12 +389,12 @@ fn too_long(bytes: usize, limit: usize) -> Refusal {
     }
 }
 
-/// Whether a refused read of history says that there is nothing for this user to see.
+/// Whether a refused history read means that nothing is visible to this user.
 fn hides(refusal: &Refusal) -> bool {
     matches!(refusal.code(), Some(Code::NoSuchConversation | Code::NotMember))
 }
 
-/// Whether the same request may be answered later. A failure of the server's own is no statement about what is there.
+/// Whether the same request may succeed later. An internal server error says nothing about whether the data exists.
 fn is_answered_later(refusal: &Refusal) -> bool {
     refusal.is_of_the_moment() || refusal.code() == Some(Code::Internal)
 }

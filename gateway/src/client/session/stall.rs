@@ -1,7 +1,7 @@
-//! How long the server has taken nothing of what is sent, and when that is told or given up.
+//! Stall detection: tracks how long the server has accepted no messages, and decides when to report that or give up.
 //!
-//! What always holds: one message that is settled, whatever became of it, ends the stall; refusals that only follow from
-//! another (an earlier message was not taken) do not name it.
+//! Invariants: any settled message ends the stall, whatever its outcome. A refusal caused only by an earlier message's
+//! failure never replaces the recorded cause.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use tokio::time::Instant;
 
 use crate::client::{Refusal, SendOutcome};
 
-/// Shorter stalls are how a busy server works, and not worth telling.
+/// Shorter stalls are normal for a busy server and are not reported.
 const TELL_AFTER: Duration = Duration::from_secs(1);
 
-/// Whether sends are getting anywhere.
+/// Tracks whether sends are making progress.
 #[derive(Default)]
 pub(super) struct Stall {
     since: Option<Instant>,
@@ -31,17 +31,17 @@ impl Stall {
         }
     }
 
-    /// A batch was refused as a whole, for the moment.
+    /// A whole batch was temporarily refused.
     pub(super) fn postponed(&mut self, refusal: &Refusal, now: Instant) {
         self.refused(Some(refusal), now);
     }
 
-    /// The connection ended: that is told and given up in its own way.
+    /// Resets when the connection closes. Disconnections are reported and timed out separately.
     pub(super) fn forget(&mut self) {
         *self = Stall::default();
     }
 
-    /// Why nothing is taken, once it is worth telling; once a stall.
+    /// Returns the stall's cause once it has lasted long enough to report. Returns it only once per stall.
     pub(super) fn news(&mut self, now: Instant) -> Option<Refusal> {
         if self.told || !self.lasts(TELL_AFTER, now) {
             return None;
@@ -50,7 +50,7 @@ impl Stall {
         self.why.clone()
     }
 
-    /// Why nothing has been taken for as long as `limit`.
+    /// Returns the stall's cause if it has lasted for `limit`.
     pub(super) fn too_long(&self, limit: Option<Duration>, now: Instant) -> Option<Refusal> {
         self.why.clone().filter(|_| limit.is_some_and(|limit| self.lasts(limit, now)))
     }

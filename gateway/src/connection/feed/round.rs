@@ -1,8 +1,8 @@
-//! The rounds that bring a connection to where its shards are: each shard that is wanted is announced, and what the answer has is
-//! written. [`crate::connection::catch_up`] runs them.
+//! Catch-up rounds: each wanted shard is subscribed to ("announced"), and the response is written to the connection.
+//! [`crate::connection::catch_up`] runs them.
 //!
-//! What always holds: an answer to an announcement that is not the last one of its shard writes nothing; the cursor moves only when
-//! all of an answer is written.
+//! Invariants: a response to any but the shard's latest subscription writes nothing. The cursor advances only once the
+//! whole response is written.
 
 use bytes::BytesMut;
 use logstore::RecordHead;
@@ -16,21 +16,21 @@ use crate::wire::operation::Operation;
 use crate::wire::row::Row;
 use crate::wire::{convert, proto, record};
 
-/// A frame of a backlog is made in one go: this takes a tenth of a millisecond.
+/// Size of a backlog frame. Each is built without yielding, which takes about 0.1 ms at this size.
 const PIECE_BYTES: usize = 32 << 10;
-/// The field `conversations` of an `Attached`.
+/// The field number of `conversations` in `Attached`.
 const CONVERSATIONS: u32 = 1;
 
-/// A shard to be announced.
+/// A pending subscription to a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wish {
     /// Position of the shard.
     pub slot: usize,
     /// Its id.
     pub shard: ShardId,
-    /// Names the round: an answer to an earlier one is void.
+    /// Identifies the round. A response to an earlier round is ignored.
     pub round: u32,
-    /// What was taken for the connection: the answer has what is above.
+    /// The last entry processed for the connection. The response covers the entries above it.
     pub taken: LogIndex,
     /// The newest entry that anything was written from before this round.
     reached: LogIndex,
@@ -49,13 +49,13 @@ impl Feed {
         queued < self.bounds.outbound_bytes / 2
     }
 
-    /// A frame of a backlog ends soon after so many bytes.
+    /// Target size of a backlog frame. A frame ends at the first item that reaches it.
     fn piece_bytes(&self) -> usize {
         PIECE_BYTES.min(self.bounds.outbound_bytes)
     }
 
-    /// The shards that are to be announced now, each with [`Feed::announce`]. Empty: there is nothing to do, and the next
-    /// [`super::Then::CatchUp`] begins the next run of rounds.
+    /// Returns the shards to subscribe to now, each with [`Feed::announce`]. If there are none, catch-up ends until the
+    /// next [`super::Then::CatchUp`].
     pub fn begin_round(&mut self) -> Vec<usize> {
         let wanted = |slot: &usize| !self.lagging && matches!(self.slots[*slot].stage, Stage::Wanted);
         let slots: Vec<usize> = (0..self.slots.len()).filter(wanted).collect();
@@ -63,7 +63,7 @@ impl Feed {
         slots
     }
 
-    /// A shard is announced now: from here on its live entries are held. `None`: it is not wanted any more.
+    /// Starts a shard's subscription. Its live entries are held from now on. Returns `None` if it is no longer wanted.
     pub fn announce(&mut self, slot: usize) -> Option<Wish> {
         let of_shard = &mut self.slots[slot];
         if self.lagging || !matches!(of_shard.stage, Stage::Wanted) {
@@ -80,7 +80,7 @@ impl Feed {
         })
     }
 
-    /// Whether an answer to this wish is still waited for.
+    /// Whether a response to this subscription is still awaited.
     pub fn waits_for(&self, wish: Wish) -> bool {
         let slot = &self.slots[wish.slot];
         slot.round == wish.round && matches!(slot.stage, Stage::Holding(_))
@@ -98,15 +98,16 @@ impl Feed {
         }
     }
 
-    /// Appends a frame with the first of `rows`; says how many went in. `None`: the answer is void.
+    /// Appends a frame with a prefix of `rows` and returns how many it holds. Returns `None` if the response is
+    /// obsolete.
     pub fn write_rows(&mut self, wish: Wish, rows: &[Row], as_of: LogIndex, out: &mut BytesMut) -> Option<usize> {
         if !self.waits_for(wish) {
             return None;
         }
         self.slots[wish.slot].reach(as_of);
-        // What waits is older than the rows.
+        // Pending heads are older than the rows, so they go first.
         self.interest.write_heads(out);
-        // At once: a buffer that grows is copied each time.
+        // Reserve up front, because a growing buffer is copied each time.
         out.reserve(rows.iter().map(|row| row.bytes.len()).sum::<usize>().min(self.piece_bytes()));
         let start = frame::begin(out, FLAG_PUSH, Operation::Attached.number(), 0);
         let mut count = 0;
@@ -123,8 +124,9 @@ impl Feed {
         Some(count)
     }
 
-    /// Appends a frame with the first of a backlog's `records` that the connection has not got; says how many were
-    /// looked at. It has no step: the cursor moves when all of it is told. `None`: the answer is void.
+    /// Appends a frame with a prefix of the backlog `records`, skipping those that the connection already has. Returns
+    /// how many were consumed, or `None` if the response is obsolete. The frame has no cursor step: the cursor advances
+    /// once the whole backlog is written.
     pub fn write_backlog(&mut self, wish: Wish, records: &[Record], out: &mut BytesMut) -> Option<usize> {
         if !self.waits_for(wish) {
             return None;
@@ -158,7 +160,7 @@ impl Feed {
         }
     }
 
-    /// All of an answer is written: what was held and is above it follows, then the word that this shard is caught up.
+    /// Finishes a fully written response: writes the held entries above it, then the shard's `caught_up`.
     pub fn answered(&mut self, wish: Wish, rows: &[Row], as_of: LogIndex, out: &mut BytesMut) {
         if !self.waits_for(wish) {
             return;
@@ -177,7 +179,7 @@ impl Feed {
         }
         slot.stage = Stage::Live;
         for entry in &held.entries {
-            // The answer has it, or it came twice: by itself and with what the connection missed at another core.
+            // Covered by the response, or a duplicate: it arrived both live and in the replay after a change of core.
             if entry.index <= self.slots[wish.slot].taken {
                 continue;
             }
@@ -189,8 +191,8 @@ impl Feed {
         self.write_caught_up(wish, out);
     }
 
-    /// Of shards that were announced together these have nothing to tell, each as of an entry; both ascend. The others are wanted again, and
-    /// returned.
+    /// Handles the response to a multi-shard subscription. `unchanged` lists the shards with no new data, each as of a
+    /// log index. Both lists are in ascending order. The other shards become wanted again and are returned.
     pub fn unchanged(&mut self, wishes: &[Wish], unchanged: &[(ShardId, LogIndex)], out: &mut BytesMut) -> Vec<usize> {
         let (mut unchanged, mut others) = (unchanged.iter().peekable(), Vec::new());
         for &wish in wishes {

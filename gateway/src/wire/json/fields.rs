@@ -1,4 +1,4 @@
-//! The fields of a body, for people who type one.
+//! Descriptions of a request's fields, as help for people who write JSON bodies by hand.
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
@@ -6,18 +6,18 @@ use super::Form;
 use crate::wire::operation::Operation;
 use crate::wire::schema;
 
-/// A field and what is said of it.
+/// The description of one field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldLine {
-    /// With those it lies in: `messages.content`.
+    /// Its dotted path, such as `messages.content`.
     pub name: String,
-    /// What may stand there.
+    /// The kind of value it accepts.
     pub takes: String,
-    /// What it means; empty: what its name says.
+    /// Its documentation. Empty if the name is self-explanatory.
     pub about: &'static str,
 }
 
-/// The fields of an operation's request, each followed by those that lie in it.
+/// Lists the fields of an operation's request, each followed by its nested fields.
 pub fn fields_of(operation: Operation) -> Vec<FieldLine> {
     let mut lines = Vec::new();
     list(&schema::message(operation.about().request), "", &mut Vec::new(), &mut lines);
@@ -25,7 +25,7 @@ pub fn fields_of(operation: Operation) -> Vec<FieldLine> {
 }
 
 fn list(of: &MessageDescriptor, place: &str, within: &mut Vec<String>, lines: &mut Vec<FieldLine>) {
-    // What lies in itself is told once.
+    // A recursive message is listed only once.
     if within.iter().any(|name| name == of.name()) {
         return;
     }
@@ -45,7 +45,7 @@ fn takes_all(field: &FieldDescriptor) -> String {
     if field.is_list() { format!("list: {one}") } else { one.to_owned() }
 }
 
-/// What stands for one value.
+/// Describes the accepted form of one value.
 pub(super) fn takes(kind: &Kind, form: Form) -> &'static str {
     match (kind, form) {
         (Kind::Message(_), _) => "an object",

@@ -1,7 +1,10 @@
-//! Bodies as JSON, for people and for programs that speak HTTP: `docs/protocol.md` says the rules.
+//! The JSON mapping of protocol messages, for people and HTTP clients. `docs/protocol.md` gives the rules.
 //!
-//! What always holds: every message of `proto/client.proto` can be written and read, and nothing is said here for any single one. What a
-//! field of bytes means is told by its name (`Form`); what is written reads back the same.
+//! Invariants:
+//!
+//! - Every message in `proto/client.proto` can be written and read, without any per-message code here.
+//! - The encoding of a bytes field is determined by its name (`Form`).
+//! - Output parses back to the same message.
 
 mod fields;
 mod read;
@@ -26,17 +29,17 @@ use super::{proto, schema};
 pub use fields::{FieldLine, fields_of};
 pub use write::Written;
 
-/// Ids that make a repeated request the same one: whoever does not say any gets a new one.
+/// Idempotency key fields. They are generated if the caller omits them.
 const OWN_IDS: [&str; 2] = ["request_id", "client_msg_id"];
-/// Ids of 16 bytes that everybody else writes as 32 hexadecimal digits; others end in `_id`.
+/// 16-byte ids that are written as 32 hexadecimal digits, as they are everywhere else. Other ids end in `_id`.
 const HEX_IDS: [&str; 5] = ["conversation", "except", "history", "digest", "import"];
-/// What a field of other bytes than text is called then.
+/// Suffix for the name of a text field that holds non-UTF-8 bytes.
 const BASE64_SUFFIX: &str = "_base64";
 
-/// A body that is read from JSON.
+/// A message body parsed from JSON.
 pub struct Body(DynamicMessage);
 
-/// Why JSON is not the body that is asked for.
+/// The JSON does not match the expected message type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{place}{why}")]
 pub struct NotABody {
@@ -45,48 +48,49 @@ pub struct NotABody {
 }
 
 impl Body {
-    /// The request of an operation. `new_id` gives a UUIDv7 for what names itself and was not given a name.
+    /// Parses an operation's request. `new_id` supplies a UUIDv7 for each omitted idempotency key.
     pub fn request(operation: Operation, json: &Json, new_id: &dyn Fn() -> u128) -> Result<Body, NotABody> {
         read::message(&schema::message(operation.about().request), json, new_id).map(Body)
     }
 
-    /// The same for whoever sends it.
+    /// The body as a protobuf message, for sending.
     pub fn as_message(&self) -> &impl Message {
         &self.0
     }
 }
 
-/// A message that is told to programs, not to clients; it is in `client.proto` all the same, under this name.
+/// Encodes a message that is sent to other servers, such as a webhook body, as JSON. `name` is its name in
+/// `client.proto`.
 pub(crate) fn told(name: &str, message: &impl Message) -> Bytes {
     let told = Written::message(name, message.encode_to_vec().into());
     serde_json::to_vec(&told).expect("the same protocol has encoded it, and memory takes all").into()
 }
 
-/// What answers a request that is refused.
+/// The JSON body of an error response.
 pub fn refusal(error: &proto::Error) -> Json {
     let proto::Error { code, message, retry_after_ms } = error;
     json!({"error": {"code": code, "name": name_of(*code), "message": message, "retry_after_ms": retry_after_ms}})
 }
 
-/// An error's name in documents; a newer server may know more of them.
+/// An error code's documented name. A newer server may send codes that are unknown here.
 fn name_of(code: u32) -> &'static str {
     Code::from_number(code).map_or("error", Code::name)
 }
 
-/// How the value of a field is written.
+/// The JSON representation of a field's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// As its type is.
+    /// The natural JSON form of its type.
     Plain,
-    /// A number that names something (`fixed64`): in a string, since many programs read numbers as doubles.
+    /// A numeric id (`fixed64`). Written as a string, because many programs parse numbers as doubles.
     Number,
     /// 32 hexadecimal digits.
     Hex,
-    /// The same with hyphens.
+    /// A hyphenated UUID.
     Uuid,
-    /// Text; if it is none, base64 under the field's name with [`BASE64_SUFFIX`].
+    /// Text. Bytes that are not UTF-8 are written as base64, under the field's name plus [`BASE64_SUFFIX`].
     Text,
-    /// Any other bytes.
+    /// Base64, for any other bytes.
     Base64,
 }
 

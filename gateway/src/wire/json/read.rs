@@ -1,4 +1,4 @@
-//! From JSON to a message.
+//! Conversion from JSON to a protobuf message.
 
 use std::str::FromStr;
 
@@ -18,7 +18,7 @@ pub(super) fn message(of: &MessageDescriptor, json: &Json, new_id: NewId<'_>) ->
     for (key, json) in given.iter().filter(|(_, json)| !json.is_null()) {
         let (field, form) = field(of, key).ok_or_else(|| unknown(of, key))?;
         let value = value(&field, form, json, new_id).map_err(|why| why.within(key))?;
-        // On the wire an empty list is one that is not there.
+        // On the wire, an empty list is the same as an absent one.
         if !matches!(&value, Value::List(items) if items.is_empty()) {
             message.try_set_field(&field, value).map_err(|_| NotABody::wants("no JSON").within(key))?;
         }
@@ -68,7 +68,7 @@ fn one(kind: &Kind, form: Form, json: &Json, new_id: NewId<'_>) -> Result<Value,
     value.ok_or_else(|| NotABody::wants(takes(kind, form)))
 }
 
-/// A number, or the digits of one in a string: exact, whatever its size.
+/// Parses a JSON number or a string of digits. A string is exact at any size.
 fn number<N: FromStr>(json: &Json) -> Option<N> {
     match json {
         Json::Number(number) => number.to_string().parse().ok(),
@@ -77,7 +77,7 @@ fn number<N: FromStr>(json: &Json) -> Option<N> {
     }
 }
 
-/// Says what people need not say: new ids for what names itself, and that a text is one.
+/// Fills in defaults: new idempotency keys, and the text kind for content without a kind.
 fn complete(message: &mut DynamicMessage, given: &Map<String, Json>, new_id: NewId<'_>) {
     let of = message.descriptor();
     for id in OWN_IDS.iter().filter_map(|name| of.get_field_by_name(name)) {

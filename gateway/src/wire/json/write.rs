@@ -1,8 +1,8 @@
-//! From an encoded message to JSON: every field is there, in its order, except messages that are not. So programs find what they look for, and
-//! numbers that are 0 too.
+//! Conversion from an encoded protobuf message to JSON. Every field is written, in order and even if it is zero, so
+//! programs can rely on finding it. Only absent messages and optional fields are omitted.
 //!
-//! A page has thousands of messages. So what a field is and how it is written is found out once (`SHAPES`), and nothing is made of a message
-//! on the way: its values are read where they lie.
+//! A page can hold thousands of messages. So each field's type and format are worked out once (`SHAPES`), and values
+//! are read in place without decoding the message first.
 
 use std::str;
 use std::sync::LazyLock;
@@ -17,29 +17,29 @@ use crate::wire::operation::Operation;
 use crate::wire::reader::{Field, Malformed, Reader};
 use crate::wire::schema;
 
-/// The largest whole number up to which a double knows all.
+/// A double represents every integer up to this one exactly.
 const EXACT_MAX: u64 = 1 << 53;
 
-/// All messages of the protocol.
+/// The shapes of all messages in the protocol.
 static SHAPES: LazyLock<Vec<Shape>> = LazyLock::new(|| {
     let messages: Vec<MessageDescriptor> = schema::messages().collect();
     messages.iter().map(|of| Shape::of(of, &messages)).collect()
 });
 
-/// An encoded message that is to be written as JSON. What is none is an error then.
+/// An encoded message that serializes as JSON. Malformed bytes cause an error during serialization.
 pub struct Written {
     of: &'static Shape,
     bytes: Bytes,
 }
 
 impl Written {
-    /// The answer of an operation; what only servers push has none, and is written as what it is.
+    /// Wraps an operation's response. A push has no response type, so its own message type is used.
     pub fn answer(operation: Operation, bytes: Bytes) -> Written {
         let about = operation.about();
         Written::message(about.answer.unwrap_or(about.request), bytes)
     }
 
-    /// A message of this name.
+    /// Wraps a message of the named type.
     pub(super) fn message(name: &str, bytes: Bytes) -> Written {
         let of = SHAPES.iter().find(|shape| shape.name == name);
         Written { of: of.expect("a message that is not in client.proto does not compile"), bytes }
@@ -52,7 +52,7 @@ impl Serialize for Written {
     }
 }
 
-/// How a message is written.
+/// The layout of a message type.
 struct Shape {
     name: String,
     /// Ascending by number.
@@ -64,33 +64,33 @@ struct FieldShape {
     name: String,
     holds: Holds,
     is_list: bool,
-    /// Any other one says as much when it is absent as when it is 0 or empty.
+    /// Whether the field tracks presence. For other fields, absence is the same as 0 or empty.
     tells_absence: bool,
 }
 
-/// What the values of a field are.
+/// The type of a field's values.
 enum Holds {
     Bool,
     Number,
     /// `fixed64`.
     Id,
     Signed,
-    /// Of an error: its name is written beside it.
+    /// An error code. Its name is written next to it.
     Code,
     Text,
     Bytes(Form),
-    /// The place of its shape among all.
+    /// A nested message, with the index of its shape in `SHAPES`.
     Message(usize),
 }
 
-/// A value as it lies in the message.
+/// A raw value borrowed from the encoded message.
 #[derive(Clone, Copy)]
 enum Value<'a> {
     Number(u64),
     Bytes(&'a [u8]),
 }
 
-/// The values of one field, as many as there are. Where only one is meant the last counts.
+/// All values of one field. For a singular field, the last one wins.
 type Values<'a> = SmallVec<[Value<'a>; 1]>;
 
 impl Shape {
@@ -105,7 +105,7 @@ impl Shape {
         Shape { name: message.name().to_owned(), fields: message.fields().map(field).collect() }
     }
 
-    /// The values of all fields, in their order.
+    /// Collects the values of all fields, in field order.
     fn read<'a>(&self, message: &'a [u8]) -> Result<SmallVec<[Values<'a>; 24]>, Malformed> {
         let mut found: SmallVec<[Values<'a>; 24]> = smallvec![Values::new(); self.fields.len()];
         let mut rest = Reader::new(message, 0, message.len());
@@ -115,7 +115,7 @@ impl Shape {
                 Field::Bytes { number, start, end } => (number, Value::Bytes(&message[start..end])),
                 Field::Unused => continue,
             };
-            // A newer server may say more.
+            // A newer server may send unknown fields.
             let Ok(place) = self.fields.binary_search_by_key(&number, |field| field.number) else { continue };
             match (value, &self.fields[place].holds) {
                 (Value::Bytes(packed), holds) if holds.is_number() => holds.unpack(packed, &mut found[place])?,
@@ -148,12 +148,12 @@ impl Holds {
         !matches!(self, Holds::Text | Holds::Bytes(_) | Holds::Message(_))
     }
 
-    /// What is said by a field that is absent.
+    /// The default value of an absent field.
     fn nothing(&self) -> Value<'static> {
         if self.is_number() { Value::Number(0) } else { Value::Bytes(&[]) }
     }
 
-    /// Reads numbers of a list, which come together.
+    /// Reads a packed list of numbers.
     fn unpack(&self, packed: &[u8], into: &mut Values<'_>) -> Result<(), Malformed> {
         if !matches!(self, Holds::Id) {
             return Reader::new(packed, 0, packed.len()).each_varint(|number| into.push(Value::Number(number)));
@@ -164,7 +164,7 @@ impl Holds {
     }
 }
 
-/// A message among others.
+/// A borrowed message, possibly nested in another.
 struct Shown<'a> {
     of: &'a Shape,
     bytes: &'a [u8],

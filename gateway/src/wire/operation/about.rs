@@ -1,22 +1,22 @@
-//! What the table says of an operation.
+//! The columns of the operation table: each operation's metadata.
 
 use fanout::Code;
 
-/// Who may ask.
+/// The callers allowed to request an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Who {
-    /// Also somebody who has not said `hello`.
+    /// Anybody, even before `hello`.
     Anybody,
     /// A signed-in user, and administrators.
     User,
     /// The holder of an administrator's token.
     Admin,
-    /// Nobody: only servers push.
+    /// No client. It is a push, sent only by servers.
     Server,
 }
 
 impl Who {
-    /// The same for people.
+    /// A human-readable description.
     pub fn words(self) -> &'static str {
         match self {
             Who::Anybody => "anybody",
@@ -26,7 +26,7 @@ impl Who {
         }
     }
 
-    /// The codes for who is somebody else.
+    /// The error codes returned to a caller who is not allowed.
     pub fn refuses(self) -> &'static [Code] {
         match self {
             Who::Anybody => &[],
@@ -36,7 +36,7 @@ impl Who {
     }
 }
 
-/// The codes of every operation: what came is no request, not now, or something of ours has failed.
+/// Error codes that any operation may return: for a malformed request, temporary unavailability, or a server failure.
 pub const ANY_REFUSES: &[Code] = &[
     Code::UnknownOperation,
     Code::BadBody,
@@ -51,32 +51,33 @@ pub const ANY_REFUSES: &[Code] = &[
     Code::Damaged,
 ];
 
-/// What asking does.
+/// An operation's side effects, which determine whether it can be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Nothing: a node that only reads answers it, too.
+    /// Read-only. A node in read-only mode also answers it.
     Reads,
-    /// Asked twice it is done once: it names itself, or only moves forward.
+    /// Idempotent: it carries a request id, or only moves a value forward.
     Repeats,
-    /// What became of it must be known before it is asked again.
+    /// Not idempotent. Its outcome must be known before it is retried.
     Once,
 }
 
-/// What the table says of an operation.
+/// An operation's row in the operation table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct About {
     /// Its name in documents, logs and on the command line: `area.verb`.
     pub name: &'static str,
-    /// The message that asks, or that is pushed.
+    /// The message type of the request or push.
     pub request: &'static str,
-    /// The message that answers; a push has none.
+    /// The message type of the response. A push has none.
     pub answer: Option<&'static str>,
-    /// Who may ask.
+    /// The callers allowed to request it.
     pub who: Who,
-    /// What asking does.
+    /// Its side effects.
     pub effect: Effect,
-    /// The codes it refuses with beside [`ANY_REFUSES`] and those of [`Who::refuses`], ascending; also of single items of a batch.
+    /// Its error codes in addition to [`ANY_REFUSES`] and [`Who::refuses`], in ascending order. Includes those for
+    /// individual items of a batch.
     pub refuses: &'static [Code],
-    /// The limits that a request may reach, by their names in the tables of limits; for every request those of frames and connections hold.
+    /// The names of the limits that a request can hit. Frame and connection limits apply to every request as well.
     pub limits: &'static [&'static str],
 }
