@@ -1,19 +1,20 @@
-//! What it costs a core to have a million connected users: `cargo bench --bench announced`.
+//! Cost to a core of a million connected users: `cargo bench --bench announced`.
 //!
-//! Everybody is in a 1:1, half of them are in a group of 50 too, and there are as many messages as 1:1s. Then, without a link between
-//! gateway and core:
+//! Every user is in a 1:1, half are also in a group of 50, and there are as many messages as 1:1s. Two cases are
+//! measured, without a link between gateway and core:
 //!
-//! - `announced`: a gateway that followed another core hands over all of its connections, in as many parts as it makes of them, each to
-//!   all shards at once: the time until the last one is in the audience (gate for a million: 5 s);
-//! - `attached`: all of them leave, and come again with cursors that are up to date: CPU time a user, over all shards (gate 3 us).
+//! - `announced`: a gateway fails over from another core and resubscribes all its connections, in its usual batches,
+//!   each to all shards at once. Measures the time until the last one is subscribed (target for a million: 5 s).
+//! - `attached`: all users detach, then attach again with up-to-date cursors. Measures CPU time per user, across all
+//!   shards (target 3 us).
 //!
-//! After each of the two everybody has to be in the audience of his conversations once, and messages have to reach their members' connections
-//! and no others.
+//! After each case, every user must be subscribed to their conversations exactly once, and messages must reach their
+//! members' connections and no others.
 //!
-//! Rows of state are in memory. With `SKEIN_SEALED=1` they are in files alone, as after a start: each look reads them there, and who attaches
-//! is not answered at once; fewer users will do.
+//! State rows are in memory. With `SKEIN_SEALED=1` they are only in files, as after a restart: every lookup reads them
+//! from there, and an attach is not answered at once. Fewer users are enough for that case.
 //!
-//! `SKEIN_USERS` (default 1,000,000), `SKEIN_SHARDS` (default 64, as a node has unless it is told otherwise).
+//! Other variables: `SKEIN_USERS` (default 1,000,000) and `SKEIN_SHARDS` (default 64, as on a node).
 
 use std::ops::Range;
 use std::path::Path;
@@ -28,7 +29,7 @@ use fanout::tail::{Announcement, Delivery, GatewayId, Hint, Listener, Resume, Ta
 use logstore::id::{ClientMsgId, ConnectionId, ConversationId, LogIndex, ShardId, TimeMs, UserId};
 use sequencer::{Clock, Command, CursorMoved, Outcome, Proposal, ProposalResult, Send, Shard};
 
-/// The server's.
+/// The same allocator as the server.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -37,9 +38,9 @@ const GATE_ANNOUNCED_S: f64 = 5.0;
 const GATE_ATTACHED_US: f64 = 3.0;
 const GATEWAY: GatewayId = GatewayId(1);
 const GROUP_USERS: u64 = 50;
-/// Groups that are created with one proposal.
+/// Groups created per proposal.
 const GROUPS_TOGETHER: usize = 1000;
-/// So many 1:1s, and groups, are written to when it is looked who hears what.
+/// Number of 1:1s, and of groups, that are written to when checking deliveries.
 const WRITTEN_TO: u64 = 16;
 const HEARD_WITHIN: Duration = Duration::from_secs(10);
 
@@ -60,7 +61,7 @@ fn main() {
     core.close();
 }
 
-/// Nothing is sealed unless it is asked for.
+/// Opens the shards with a seal threshold so high that only explicit seals happen.
 fn open(dir: &Path, clock: &Arc<ScaledClock>) -> Shards {
     let shards = number("SKEIN_SHARDS", 64) as u16;
     Shards::open(dir, &ShardsOptions { shards, file_bytes: 64 << 20, seal_bytes: 1 << 30, merge_inputs: 16 }, clock)
@@ -92,7 +93,7 @@ fn groups(load: &Load) -> u64 {
     load.conversations() / GROUP_USERS
 }
 
-/// Ascending.
+/// Returns a group's members in ascending order.
 fn members(group: u64) -> Vec<UserId> {
     (1..=GROUP_USERS).map(|n| UserId(group * GROUP_USERS + n)).collect()
 }
@@ -117,9 +118,9 @@ struct Core {
     shards: Shards,
     tails: Arc<Tails>,
     gateway: Arc<Counting>,
-    /// Of each entry with records: the connections that it was delivered to, ascending.
+    /// For each entry with records, the connections it was delivered to, in ascending order.
     heard: Receiver<Vec<ConnectionId>>,
-    /// Everybody has one, of his own number.
+    /// One connection per user, with the same number as the user.
     connections: Vec<(ConnectionId, UserId)>,
     load: Load,
     clock: Arc<ScaledClock>,
@@ -155,7 +156,7 @@ impl Core {
         );
     }
 
-    /// As a core does it for a gateway that comes to it.
+    /// Takes over a gateway's connections, as a core does in a failover.
     async fn hand_over(&self) {
         let mut arriving = Vec::new();
         for part in self.connections.chunks(Resume::TOGETHER) {
@@ -186,7 +187,7 @@ impl Core {
         );
     }
 
-    /// As a core does it: at once, if what it has to look at is in memory.
+    /// Attaches a user as a core does: at once, if the rows it needs are in memory.
     fn attach(&self, connection: ConnectionId, user: UserId, cursors: &[(ShardId, LogIndex)]) {
         let unchanged = self.tails.announce_to_all(Listener { gateway: GATEWAY, connection }, user, cursors);
         if unchanged.len() == cursors.len() {
@@ -200,8 +201,8 @@ impl Core {
         }
     }
 
-    /// Everybody is in the audience of his conversations once, and hears what is written to him, in a new group too; `round` makes other
-    /// messages.
+    /// Checks that every user is subscribed to their conversations exactly once and receives their messages, also in a
+    /// new group. `round` makes the messages unique.
     fn check(&self, round: u64) {
         let directs = (0..self.load.conversations()).map(|n| Load::conversation(n).0);
         for id in directs.chain((0..groups(&self.load)).map(ConversationId::group)) {
@@ -209,7 +210,7 @@ impl Core {
         }
         let seated = self.connections.len() as u64 + groups(&self.load) * GROUP_USERS;
         assert_eq!(self.gateway.hinted.swap(0, Ordering::Relaxed), seated, "connections in all audiences");
-        // Of users who are in none so far.
+        // Its members are in no group so far.
         let new = groups(&self.load) + round;
         create(self.shards.sequencer().shard_of(ConversationId::group(new)), &[new], self.clock.now());
         self.is_heard_by(&members(new));
@@ -221,7 +222,7 @@ impl Core {
         }
     }
 
-    /// Sends a message that is delivered to these users, ascending, and nobody else.
+    /// Sends a message and checks that exactly `users` (ascending) receive it.
     fn write(&self, number: u64, conversation: ConversationId, users: &[UserId]) {
         let send = Send { conversation, sender: users[0], ..self.load.message(number, self.clock.now()) };
         let shard = self.shards.sequencer().shard_of(conversation);
@@ -241,10 +242,10 @@ impl Core {
     }
 }
 
-/// A gateway that counts what it is told.
+/// A gateway stub that counts deliveries and hints.
 struct Counting {
     told: Sender<Vec<ConnectionId>>,
-    /// Connections that something of the moment was for.
+    /// Number of connections that received a transient hint, such as typing.
     hinted: AtomicU64,
 }
 

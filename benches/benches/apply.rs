@@ -1,13 +1,14 @@
-//! What applying a message costs: entries of 256 sends of 200 bytes over a million 1:1 conversations.
+//! Cost of applying a message: entries of 256 sends of 200 bytes, over a million 1:1 conversations.
 //!
-//! `uniform` picks conversations evenly: every message meets cold rows. `zipf` picks them as people do (s = 0.9).
-//! The figure is ns a message; gate 500, goal 250. The state goes on growing from one measurement to the next, as a
-//! server's does, ids and all; the `seal` case also pays for copying rows up into a new generation and folding old
-//! ones down. Times are of the wall: on a busy machine they say nothing.
+//! `uniform` picks conversations evenly, so every message touches cold rows. `zipf` picks them with a realistic skew (s
+//! = 0.9). The result is in ns per message; the target is 500 and the stretch goal 250. The state, including its ids,
+//! keeps growing between measurements, as a server's does. `zipf_with_seals` also pays for copying rows into a new
+//! generation and folding old ones down. Times are wall-clock, so they are meaningless on a busy machine.
 //!
-//! `groups` is another shard, with 20,000 groups of 50 members. A message costs a look at its sender's row as well there (`sends`); `changes` is
-//! what it costs to add a member, and to take him out again. `steady` are the same sends to a shard that has been running for long: it seals, and ids
-//! leave its window as fast as they come. All other cases grow, so they also measure what the machine takes to hand out new memory.
+//! `groups` uses another shard, with 20,000 groups of 50 members. In `sends`, a message also needs a lookup of its
+//! sender's row. `changes` adds a member and removes them again. `steady` applies the same sends to a long-running
+//! shard, which seals and whose ids leave the dedup window as fast as they enter. All other cases grow, so they also
+//! measure the machine's cost of providing new memory.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +19,7 @@ use logstore::id::{Bucket, ClientMsgId, ConnectionId, ConversationId, HistoryId,
 use sequencer::state::ShardState;
 use sequencer::{BatchBuilder, Command, Effect, GroupChange, Outcome, Send};
 
-/// The server's.
+/// The same allocator as the server.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -30,13 +31,13 @@ const GROUPS: u64 = 20_000;
 const GROUP_MEMBERS: u64 = 50;
 /// Entries from one Seal to the next: 64 MiB of messages.
 const GENERATION_ENTRIES: u64 = 1024;
-/// From one entry to the next in a shard that runs steadily: 16,000 messages a second, and two million ids in the window.
+/// Time between entries in the steady case: 16,000 messages per second, and two million ids in the dedup window.
 const STEADY_MS: u64 = 16;
 
-/// Where a message goes, and who sends it, by a number in 0..1.
+/// Maps a number in 0..1 to a conversation and a sender.
 type Pick = fn(f64) -> (ConversationId, UserId);
 
-/// A shard, and where its log is.
+/// A shard's state and log position.
 struct Shard {
     state: ShardState,
     index: u64,
@@ -73,7 +74,7 @@ impl Shard {
         shard
     }
 
-    /// With a million open 1:1s.
+    /// Creates a shard with a million open 1:1s.
     fn of_directs() -> Shard {
         let mut shard = Shard::empty();
         for first in (0..CONVERSATIONS).step_by(1000) {
@@ -119,7 +120,7 @@ impl Shard {
         assert!(!applied.outcomes.iter().any(|outcome| matches!(outcome, Outcome::Refused(_))));
     }
 
-    /// Seals and folds until the million rows made at the beginning are where old rows are.
+    /// Seals and folds until the initial million rows have moved to where old rows are kept.
     fn settle(&mut self) {
         self.apply_all(&[Command::Seal]);
         self.apply_all(&[Command::Seal]);
@@ -163,7 +164,8 @@ impl Shard {
         entries
     }
 
-    /// Entries of as many changes of groups: somebody is added, and taken out again by the next one. Nobody comes into the same group twice.
+    /// Builds entries of `SENDS` group changes, each adding a user whom the next one removes. No user joins the same
+    /// group twice.
     fn changes(&mut self, count: u64) -> Vec<Bytes> {
         let mut builder = BatchBuilder::new();
         let mut entries = Vec::with_capacity(count as usize);
@@ -184,7 +186,7 @@ impl Shard {
         entries
     }
 
-    /// Applies so many entries, some at a time. To make them is not counted.
+    /// Times the apply of `count` entries. They are built in batches, which is not timed.
     fn time(&mut self, count: u64, make: impl Fn(&mut Shard, u64) -> Vec<Bytes>) -> Duration {
         let mut spent = Duration::ZERO;
         for first in (0..count).step_by(64) {
@@ -194,7 +196,7 @@ impl Shard {
         spent
     }
 
-    /// The same with time going on, and a Seal now and then whose segment is published at once.
+    /// Like `time`, but advances the clock and seals periodically, publishing each segment at once.
     fn time_steadily(&mut self, count: u64, pick: Pick) -> Duration {
         let mut spent = Duration::ZERO;
         for _ in 0..count {
@@ -234,7 +236,7 @@ fn uniform(x: f64) -> u64 {
     (x * CONVERSATIONS as f64) as u64
 }
 
-/// Zipf with s = 0.9 by inverting its integral; spread over the table, so that what is hot is not also adjacent.
+/// Zipf with s = 0.9, by inverting its integral. Ranks are scattered over the table, so that hot rows are not adjacent.
 fn zipf(x: f64) -> u64 {
     let rank = (x * ((CONVERSATIONS as f64).powf(0.1) - 1.0) + 1.0).powf(10.0) as u64;
     rank.min(CONVERSATIONS - 1).wrapping_mul(7_919_777) % CONVERSATIONS
@@ -280,7 +282,7 @@ fn groups(c: &mut Criterion) {
     });
     group.bench_function("changes", |b| b.iter_custom(|entries| shard.time(entries, Shard::changes)));
     group.bench_function("steady", |b| {
-        // Until the first ids have left the window.
+        // Warm up until the first ids have left the dedup window.
         while shard.state.generation() <= 12 {
             shard.time_steadily(GENERATION_ENTRIES, anybody);
         }

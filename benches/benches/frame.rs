@@ -1,4 +1,4 @@
-//! Frames of the hot path: a send of 64 messages read, its reply written, a batch of deliveries written.
+//! Frame codecs on the hot path: decoding a send of 64 messages, and encoding its reply and a batch of deliveries.
 
 use std::hint::black_box;
 

@@ -1,14 +1,14 @@
-//! The journal beside a bare loop that writes and syncs the same bytes to a file written before.
+//! Compares the journal with a bare loop that writes and syncs the same bytes to a prewritten file.
 //!
-//! `bare` is the floor: what the disk takes. `lone` is one append at a time, waited for: the floor, two changes of
-//! thread and the frames. `group` keeps a second block's worth of appends queued while the first is synced, as under
-//! load: the gate is 1.5 times the floor. `group` cuts its block into 16 appends over 4 shards.
+//! `bare` is the baseline: the cost of the disk alone. `lone` makes one append at a time and waits for it, which adds
+//! two thread switches and the framing. `group` keeps a second block of appends queued while the first is synced, as
+//! under load; its target is 1.5 times the baseline. It splits each block into 16 appends over 4 shards.
 //!
-//! Before all that: lots of appends of 200 bytes, some on their way at all times, beside a bare loop whose blocks have the size that the
-//! journal's then had, in turn. Told are the bytes a second of the journal's blocks over the loop's (gate 60 %), and those of the payloads
-//! alone over the loop's: heads of frames and the padding of blocks are the difference.
+//! Before these, batches of 200-byte appends, with some always in flight, alternate with a bare loop that uses the
+//! journal's resulting block size. The results are the journal's block throughput relative to the loop's (target 60%),
+//! and its payload throughput relative to the loop's. Frame headers and block padding make up the difference.
 //!
-//! Files lie under cargo's target directory; set `CARGO_TARGET_DIR` to measure another disk.
+//! Files are created under cargo's target directory. Set `CARGO_TARGET_DIR` to measure another disk.
 
 use std::hint::black_box;
 use std::path::Path;
@@ -22,7 +22,7 @@ use logstore::id::{LogId, LogIndex, NodeId, ShardId, Term};
 use logstore::io::{Disk, Part, Written};
 use logstore::{Completion, Entry, EntryKind, Executor, Journal, JournalOptions};
 
-/// The server's.
+/// The same allocator as the server.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -31,20 +31,20 @@ const SIZES: [usize; 4] = [4 << 10, 16 << 10, 64 << 10, 256 << 10];
 const SHARDS: u16 = 4;
 const APPENDS_PER_BLOCK: usize = 16;
 
-/// Of a block and of a frame, as docs/format.md draws them.
+/// Header sizes of a block and of a frame, as in docs/format.md.
 const BLOCK_HEAD: usize = 64;
 const FRAME_HEAD: usize = 40;
 
 const SMALL_BYTES: usize = 200;
-/// More than are queued at once: no two of them share a count of users.
+/// More than are queued at once, so that no two queued appends share a reference count.
 const SMALL_PAYLOADS: usize = 4096;
-/// Lots on their way: one is synced, one is queued, one is being appended.
+/// Batches in flight: one being synced, one queued and one being appended.
 const LOTS_AHEAD: usize = 3;
-/// Each round of the one and of the other.
+/// Duration of each round of the journal and of the bare loop.
 const ROUND: Duration = Duration::from_secs(1);
 const ROUNDS: usize = 5;
 
-/// Appends of 200 bytes beside the bare loop.
+/// Compares 200-byte appends with the bare loop.
 fn small_appends(_: &mut Criterion) {
     for bytes in SIZES {
         let root = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("the target directory can be written");
@@ -96,7 +96,7 @@ fn journal(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Writes and syncs through a file whose bytes are all written already, over and over.
+/// Repeatedly writes and syncs blocks in a prewritten file.
 struct Bare {
     file: Arc<dyn logstore::io::DataFile>,
     block: Vec<u8>,
@@ -115,7 +115,7 @@ impl Bare {
         Bare { file, block: vec![7; bytes], offset: 0 }
     }
 
-    /// Bytes a second.
+    /// Runs for one round and returns bytes per second.
     fn rate(&mut self) -> f64 {
         let (began, mut blocks) = (Instant::now(), 0);
         while began.elapsed() < ROUND {
@@ -133,11 +133,11 @@ impl Bare {
     }
 }
 
-/// A journal and who appends to it.
+/// A journal and its load generator.
 struct Load {
     journal: Journal,
     payload: Bytes,
-    /// Payloads of 200 bytes that own theirs, as entries do.
+    /// 200-byte payloads that each own their buffer, as entries do.
     small: Vec<Bytes>,
     last: [u64; SHARDS as usize],
     told: Sender<()>,
@@ -195,7 +195,7 @@ impl Load {
         self.purge_sometimes(bytes);
     }
 
-    /// Lets files be recycled, so that a bench takes no more room than a few of them.
+    /// Lets files be recycled, so that the benchmark needs space for only a few.
     fn purge_sometimes(&mut self, bytes: usize) {
         self.appended += bytes;
         if self.appended < FILE_BYTES as usize / 2 {
@@ -208,9 +208,9 @@ impl Load {
         }
     }
 
-    /// Lots of appends of 200 bytes for a round, as many at once as take `bytes`; bytes of them a second.
+    /// Appends 200-byte payloads for one round, in batches that fill `bytes`. Returns payload bytes per second.
     ///
-    /// Only the last of each lot tells: appends are synced in the order in which they were made.
+    /// Only the last append of each batch signals completion, because appends are synced in order.
     fn small(&mut self, bytes: usize) -> f64 {
         let at_once = (bytes - BLOCK_HEAD) / (SMALL_BYTES + FRAME_HEAD);
         let (began, mut lots) = (Instant::now(), 0);
@@ -229,13 +229,13 @@ impl Load {
         (lots * at_once * SMALL_BYTES) as f64 / began.elapsed().as_secs_f64()
     }
 
-    /// One append that fills a block of `bytes`, waited for.
+    /// Makes one append that fills a block of `bytes`, and waits for it.
     fn lone(&mut self, bytes: usize) {
         self.append(0, bytes - 64 - 40);
         self.durable.recv().expect("the journal lives");
     }
 
-    /// Blocks of `bytes`, a next one queued while each is synced.
+    /// Writes blocks of `bytes`, queueing the next while each is synced.
     fn group(&mut self, bytes: usize, blocks: u64) -> Duration {
         let payload = (bytes - 64) / APPENDS_PER_BLOCK - 40;
         let begun = Instant::now();

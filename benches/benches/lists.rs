@@ -1,5 +1,7 @@
-//! What lists cost a server: 5,000 friends, and 500 of a group's 5,001 members. Looked up, as a core does it, and written as JSON, as a gateway
-//! does it for who asks over HTTP. Gate: 5 ms for both together.
+//! Server cost of lists: 5,000 friends, and 500 of a group's 5,001 members.
+//!
+//! Measures the lookup, as a core does it, and the JSON encoding, as a gateway does it for HTTP clients. The target is
+//! 5 ms for both together.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -17,13 +19,13 @@ use prost::Message;
 use sequencer::Clock;
 use tokio::task::JoinSet;
 
-/// The server's.
+/// The same allocator as the server.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const FRIENDS: usize = 5_000;
 const PAGE_MEMBERS: usize = 500;
-/// Users in one request of each kind.
+/// Users per request during setup.
 const TOGETHER: usize = 500;
 
 fn look_up(c: &mut Criterion) {
@@ -56,7 +58,7 @@ fn look_up(c: &mut Criterion) {
     shards.close();
 }
 
-/// Users, of whom the first one calls all others friends.
+/// Creates the users, and makes all others contacts of the first by giving each a remark.
 async fn befriended(services: &Arc<Services>) -> Vec<UserId> {
     let names: Vec<_> = (0..=FRIENDS).map(|n| (format!("user{n}"), String::new())).collect();
     let mut users = Vec::with_capacity(names.len());

@@ -1,11 +1,14 @@
-//! What a start costs: a journal of 135 MiB that holds a shard's whole life, 500,000 messages of 200 bytes over 100,000
-//! 1:1 conversations in entries of 256.
+//! Cost of recovery from a 135 MiB journal that holds a shard's entire history: 500,000 messages of 200 bytes, over
+//! 100,000 1:1 conversations, in entries of 256.
 //!
-//! `scan` opens it: every block is read and verified, every frame's place noted. `read` also reads all entries back,
-//! each verified by itself. `replay` also applies the messages to a state that has their conversations, as a start above segments
-//! does: the gate for it is 500 MB/s of journal a core. `apply` applies everything to an empty state, as the very first start does: two
-//! fifths of its time go into opening conversations, a twentieth of its bytes. Times are of the thread's CPU, so that a busy machine does not count; the file is in
-//! the page cache.
+//! - `scan` opens the journal: it reads and verifies every block, and indexes every frame.
+//! - `read` also reads all entries back, verifying each one.
+//! - `replay` also applies the messages to a state that already has their conversations, like a startup above segments.
+//!   Its target is 500 MB/s of journal per core.
+//! - `apply` applies everything to an empty state, like a startup without segments. Opening conversations takes two
+//!   fifths of its time, for a twentieth of its bytes.
+//!
+//! Times are the thread's CPU time, so a busy machine does not affect them. The file is in the page cache.
 
 use std::time::Duration;
 
@@ -20,7 +23,7 @@ use rustix::time::{ClockId, clock_gettime};
 use sequencer::state::ShardState;
 use sequencer::{BatchBuilder, Command, Effect, Send};
 
-/// The server's.
+/// The same allocator as the server.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -43,7 +46,7 @@ fn payload(commands: impl IntoIterator<Item = Command>) -> Bytes {
     builder.finish(TimeMs(BEGIN))
 }
 
-/// The shard's beginning: its conversations.
+/// Builds the shard's first entries, which open its conversations.
 fn opening() -> Vec<Bytes> {
     let table = vec![(Bucket(0), Bucket(u16::MAX), SHARD)];
     let init = Command::Init { history: HistoryId(1), incarnation: 1, table_epoch: 1, table };
@@ -68,7 +71,7 @@ fn opening() -> Vec<Bytes> {
     std::iter::once(payload([init])).chain(grants).collect()
 }
 
-/// Its messages, each in a conversation that a multiplicative hash chooses.
+/// Builds its message entries. A multiplicative hash picks each message's conversation.
 fn messages() -> impl Iterator<Item = Bytes> {
     let body = Bytes::from(vec![b'x'; 200]);
     let body_hash = Send::hash_of(RecordKind::TEXT, &body);
@@ -96,7 +99,7 @@ fn open(root: &std::path::Path) -> Journal {
     Journal::open(logstore::io::real(root), options, dies).expect("a journal that opens")
 }
 
-/// Writes the journal; gives its bytes.
+/// Writes the journal and returns its size in bytes.
 fn write(root: &std::path::Path) -> u64 {
     let (journal, mut bytes) = (open(root), 0);
     for (index, payload) in (1..).zip(opening().into_iter().chain(messages())) {
@@ -110,7 +113,7 @@ fn write(root: &std::path::Path) -> u64 {
     bytes
 }
 
-/// Every entry of the shard.
+/// Reads every entry of the shard.
 fn read(journal: &Journal, mut each: impl FnMut(Entry)) {
     let (mut next, end) = (LogIndex(1), journal.last_index(SHARD).next());
     while next < end {
@@ -128,7 +131,7 @@ fn apply_all(journal: &Journal, (): ()) -> ShardState {
     state
 }
 
-/// The state as of the last entry of the opening, and that entry.
+/// Returns the state after the opening entries, and the index of the last one.
 fn opened() -> (ShardState, LogIndex) {
     let (mut state, mut last) = (ShardState::new(SHARD), LogIndex(0));
     for payload in opening() {
@@ -149,7 +152,8 @@ fn replay_all(journal: &Journal, (mut state, last): (ShardState, LogIndex)) -> S
     state
 }
 
-/// CPU time of this thread for so many starts; what they are given is made before, what they make taken apart after.
+/// Measures this thread's CPU time for `starts` startups, excluding the creation of their input and the drop of their
+/// result.
 fn cpu_of<T, R>(
     starts: u64,
     root: &std::path::Path,

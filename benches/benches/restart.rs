@@ -1,17 +1,21 @@
-//! What a start costs on much data, what a conversation takes of memory, and what the first message of a cold one waits for:
+//! Startup time on a large data set, memory per conversation, and latency of the first message in a cold conversation:
 //! `cargo bench --bench restart`.
 //!
-//! Small messages, evenly spread over 1:1s, go through the log of a node's shards, are sealed and merged; then each of these is a
-//! process of its own, so that nothing is left from the one before:
+//! Small messages, spread evenly over 1:1s, are written to a node's shards, sealed and merged. Each of these cases then
+//! runs in its own process, so that nothing carries over:
 //!
-//! - `start`: opens the shards, everything sealed (gate for 50 million messages: 3 s); what memory grew by;
-//! - `sends`: one message each in conversations chosen by chance, nothing of segments and store in the page cache, beside a second
-//!   one right after and beside a random read of 64 KiB (gate: cold p99 <= hot p99 + one such read);
-//! - `replay`: opens them with so many MB of journal above the segments: the CPU time beyond that of `start` (gate 500 MB/s a core);
-//! - `idle`: as `start`, but the dedup window has passed: what memory grew by is conversations alone (gate 96 B each).
+//! - `start`: opens the shards with everything sealed (target for 50 million messages: 3 s), and reports memory growth.
+//! - `sends`: sends one message to each of some random conversations, with segments and store evicted from the page
+//!   cache. Compares it with a second message right after, and with a random read of 64 KiB (target: cold p99 <= hot
+//!   p99 + one such read).
+//! - `replay`: opens the shards with unsealed journal data above the segments. The result is the CPU time beyond that
+//!   of `start` (target 500 MB/s per core).
+//! - `idle`: like `start`, but after the dedup window has passed, so that memory growth is due to conversations alone
+//!   (target 96 B each).
 //!
-//! `SKEIN_MESSAGES` (default 1,000,000), `SKEIN_CONVERSATIONS` (default 100,000), `SKEIN_BODY` (bytes, default 8), `SKEIN_UNSEALED_MB`
-//! (default 64), `SKEIN_SENDS` (default 500), `SKEIN_SEAL_MB` (default 64), `SKEIN_DIR` (where, default under cargo's target directory).
+//! Variables: `SKEIN_MESSAGES` (default 1,000,000), `SKEIN_CONVERSATIONS` (default 100,000), `SKEIN_BODY` (bytes,
+//! default 8), `SKEIN_UNSEALED_MB` (default 64), `SKEIN_SENDS` (default 500), `SKEIN_SEAL_MB` (default 64) and
+//! `SKEIN_DIR` (default: under cargo's target directory).
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -23,12 +27,12 @@ use std::time::{Duration, Instant};
 use benches::{Load, ScaledClock, Shards, ShardsOptions, Texts, cpu_time, number};
 use sequencer::{Clock, Command, Outcome};
 
-/// The server's.
+/// The same allocator as the server.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const MB: f64 = 1e6;
-/// A body of the messages that are left unsealed: journal figures are for messages of 200 bytes.
+/// Body size of the unsealed messages. Journal results are quoted for 200-byte messages.
 const UNSEALED_BODY: usize = 200;
 const READ_BYTES: usize = 64 << 10;
 
@@ -100,7 +104,7 @@ fn fill(dir: &Path) {
     shards.close();
 }
 
-/// Opens the shards and says what that took: wall clock, CPU, memory.
+/// Opens the shards and prints the wall-clock time, CPU time and memory that it took.
 fn start(dir: &Path, name: &str) -> Shards {
     let memory = memory_bytes();
     let (began, cpu) = (Instant::now(), cpu_time());
@@ -128,7 +132,7 @@ fn sends(dir: &Path) {
     let [mut cold, mut hot, mut reads] = [Vec::new(), Vec::new(), Vec::new()];
     for n in 0..number("SKEIN_SENDS", 500) {
         let send = |which: u64| {
-            // Numbers beyond all that were filled; both go to the same conversation.
+            // Use message numbers beyond those of the fill. Both sends go to the same conversation.
             let mut send = load.message((1 << 40) + n, clock.now());
             send.client_msg_id.0 ^= u128::from(which) << 60;
             timed(|| execute(&shards, Command::Send(send)))
@@ -157,12 +161,12 @@ fn sends(dir: &Path) {
     shards.close();
 }
 
-/// Messages that are left above the segments.
+/// Appends messages that stay unsealed.
 fn append(dir: &Path) {
     let (shards, load) = (Shards::open(dir, &options(), &clock()), load(UNSEALED_BODY));
     let count = number("SKEIN_UNSEALED_MB", 64) * 1_000_000 / (UNSEALED_BODY as u64 + 72);
     shards.send(&load, 1 << 41, (1 << 41) + count);
-    // As after a crash: nothing is sealed, whatever the time.
+    // Close without sealing, as after a crash.
     shards.close();
 }
 
@@ -174,11 +178,11 @@ fn replay(dir: &Path) {
         "replay: {records} messages, {:.1} MB of journal above the segments: compare CPU with start's",
         bytes as f64 / MB
     );
-    // Left as it is for the next.
+    // Leave the data unchanged for the next run.
     shards.close();
 }
 
-/// Lets the dedup window pass and seals what is left, so that what is in memory afterwards is conversations alone.
+/// Lets the dedup window pass and seals the rest, so that only conversations are in memory afterwards.
 fn pass(dir: &Path) {
     let (clock, load) = (clock(), load(8));
     let shards = Shards::open(dir, &options(), &clock);
@@ -202,7 +206,7 @@ fn execute(shards: &Shards, command: Command) {
     }
 }
 
-/// What reads of cold rows and records go to.
+/// Opens the files that cold rows and records are read from.
 fn files_of(dir: &Path) -> Vec<File> {
     let mut files = Vec::new();
     let mut dirs = vec![dir.join("segments"), dir.join("store")];
@@ -235,7 +239,7 @@ fn percentiles(mut times: Vec<Duration>) -> [f64; 2] {
     [50, 99].map(|percent| times[times.len() * percent / 100].as_secs_f64() * 1e3)
 }
 
-/// What this process has of its own: files it runs from aside.
+/// Returns this process's private resident memory, excluding mapped files.
 fn memory_bytes() -> u64 {
     let pages = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     let mut pages = pages.split(' ').skip(1).map(|pages| pages.parse::<u64>().unwrap_or(0) * 4096);

@@ -1,13 +1,15 @@
-//! Sealed files: how fast one is made on one core, how small it is, how fast pages are read from it, and how fast several are merged.
+//! Segments: build speed on one core, size, page read speed and merge speed.
 //!
-//! Bytes are those of the journal: 72 of a send's head (docs/format.md) and the body. Texts are those of the sample in this
-//! repository, or of the chat file that `SKEIN_CHAT` names (JSON lines with `conversation`, `sender`, `text`, gzip or plain). With
-//! a chat file its own conversations and senders are sealed as well. Sizes are printed before the first bench.
+//! Raw bytes are counted as in the journal: 72 for a send's header (docs/format.md), plus the body. Texts come from the
+//! invented sample in this repository, or from the chat file named by `SKEIN_CHAT` (JSON lines with `conversation`,
+//! `sender` and `text`; gzip or plain). A chat file is also sealed with its own conversations and senders. Sizes are
+//! printed before the first benchmark.
 //!
-//! `SKEIN_COLD=20000000` first seals so many messages of a twentieth as many conversations, evenly interleaved, merges them, and
-//! compares pages with the page cache dropped to four random reads of 64 KiB in turn with them. It takes some 5 GB of memory and disk.
+//! `SKEIN_COLD=20000000` first seals and merges that many messages, interleaved evenly over a twentieth as many
+//! conversations. It then alternates page reads with four random reads of 64 KiB, dropping the page cache before each.
+//! This needs about 5 GB of memory and disk.
 //!
-//! Files lie under cargo's target directory; set `CARGO_TARGET_DIR` to measure another disk.
+//! Files are created under cargo's target directory. Set `CARGO_TARGET_DIR` to measure another disk.
 
 use std::collections::HashMap;
 use std::hint::black_box;
@@ -34,7 +36,7 @@ use logstore::{Checkpoint, RecordKind, SegmentSet};
 
 const SHARD: ShardId = ShardId(1);
 const EPOCH_MS: u64 = 1_767_225_600_000;
-/// A send's head in the journal.
+/// Size of a send's header in the journal.
 const HEAD_BYTES: u64 = 72;
 const PAGE: u64 = 50;
 
@@ -46,7 +48,7 @@ fn segment(criterion: &mut Criterion) {
         cold(&root.path().join("cold"), &chat, records);
     }
     let even = chat.log(300_000, 20_000);
-    // A generation of a shard that a million conversations share: hardly two messages of one.
+    // One generation of a shard with a million conversations, few of which have two messages.
     let sparse = chat.log(300_000, 1_000_000);
     let cases = [("even", &even), ("sparse", &sparse)].into_iter().chain(chat.real.as_ref().map(|real| ("chat", real)));
     let mut group = criterion.benchmark_group("segment");
@@ -57,7 +59,7 @@ fn segment(criterion: &mut Criterion) {
         group.throughput(Throughput::Bytes(raw_bytes(items)));
         group.bench_function(format!("seal/{name}"), |bencher| bencher.iter(|| seal(&disk, span(1, 0, items), items)));
     }
-    // Another data directory: the seals so far are in no manifest.
+    // Use another data directory, because the segments so far are in no manifest.
     let disk = logstore::io::real(&root.path().join("shard"));
     let set = shard(&disk, &even);
     pages(&mut group, &set);
@@ -74,7 +76,7 @@ fn segment(criterion: &mut Criterion) {
     let set = merged(&disk, set);
     group.throughput(Throughput::Elements(1));
     bench_pages(&mut group, "page/merged", &set, 20_000);
-    // Whole pages of 50: the gate's.
+    // Full pages of 50 records, which is what the target refers to.
     let disk = logstore::io::real(&root.path().join("long"));
     let set = merged(&disk, shard(&disk, &chat.log(300_000, 4_000)));
     bench_pages(&mut group, "page of 50/merged", &set, 4_000);
@@ -95,7 +97,7 @@ fn pages(group: &mut Group<'_>, set: &SegmentSet) {
     });
 }
 
-/// The newest page of one conversation after the other; the blocks are in the cache.
+/// Reads the newest page of each conversation in turn, with the blocks cached.
 fn bench_pages(group: &mut Group<'_>, name: &str, set: &SegmentSet, conversations: u64) {
     let mut n = 0;
     group.bench_function(name, |bencher| {
@@ -106,7 +108,7 @@ fn bench_pages(group: &mut Group<'_>, name: &str, set: &SegmentSet, conversation
     });
 }
 
-/// The least that this thread has been on a core for it, of five times: other programs do not count.
+/// Runs `work` five times and returns the lowest CPU time of this thread, which excludes other programs.
 fn on_cpu<T>(work: impl Fn() -> T) -> (T, f64) {
     let seconds = || {
         let spent = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
@@ -120,7 +122,7 @@ fn on_cpu<T>(work: impl Fn() -> T) -> (T, f64) {
     (0..4).map(|_| once()).fold(once(), |best, next| if next.1 < best.1 { next } else { best })
 }
 
-/// Pages of a large merged segment, nothing of its blocks in memory.
+/// Measures page reads from a large merged segment, with none of its blocks cached.
 fn cold(root: &Path, chat: &Chat, records: u64) {
     const SEALS: u64 = 16;
     const PAGES: usize = 2000;
@@ -215,7 +217,7 @@ fn seal(disk: &Arc<dyn Disk>, span: Span, items: &[Item]) -> SegmentInfo {
     logstore::segment::build(new, items.iter().cloned().map(Ok), delta(items).map(Ok)).expect("a segment")
 }
 
-/// A row of each conversation, as a generation changes it: in the order of keys, which is not that of records.
+/// Builds a generation's delta: one row per conversation, in key order, which differs from record order.
 fn delta(items: &[Item]) -> impl Iterator<Item = DeltaRow> {
     let mut rows: Vec<_> = items.chunk_by(|a, b| a.conversation() == b.conversation()).map(|all| &all[0]).collect();
     rows.sort_unstable_by_key(|item| item.conversation());
@@ -228,7 +230,7 @@ fn delta(items: &[Item]) -> impl Iterator<Item = DeltaRow> {
     })
 }
 
-/// The same log in eight seals.
+/// Seals `items` as eight segments.
 fn shard(disk: &Arc<dyn Disk>, items: &[Item]) -> SegmentSet {
     let mut set = SegmentSet::open(disk, SHARD, &Arc::new(BlockCache::new(1 << 30))).expect("an empty shard");
     let share = items.iter().map(|item| item.index().0).max().unwrap_or(0) / 8 + 1;
@@ -259,7 +261,7 @@ fn add_seal(disk: &Arc<dyn Disk>, set: SegmentSet, items: Vec<Item>, (after, upt
     set.publish(next).expect("a manifest")
 }
 
-/// All segments as one.
+/// Merges all segments into one.
 fn merged(disk: &Arc<dyn Disk>, set: SegmentSet) -> SegmentSet {
     let (policy, options) = (MergePolicy { seals_min: 2, ..MergePolicy::default() }, BuildOptions::default());
     let plan = policy.plan(set.manifest(), DropRules::default(), LogIndex(u64::MAX)).expect("several seals");
@@ -276,7 +278,7 @@ fn span(ordinal: u64, after: u64, items: &[Item]) -> Span {
     Span { shard: SHARD, first: ordinal, last: ordinal, level: Level(0), after: LogIndex(after), upto }
 }
 
-/// Every other one is a 1:1.
+/// Returns conversation `n`. Even ones are 1:1s and odd ones groups.
 fn conversation(n: u64) -> ConversationId {
     let user = |n: u64| UserId((EPOCH_MS - ServerMsgId::EPOCH_MS + n * 977) << 21 | 1 << 9);
     if n.is_multiple_of(2) { ConversationId::direct(user(n), user(n + 1)) } else { ConversationId::group(user(n).0) }
@@ -297,7 +299,7 @@ impl Chat {
         Chat { texts, real }
     }
 
-    /// So many records, spread evenly over so many conversations, a thousand a second.
+    /// Generates records spread evenly over `conversations`, at a thousand per second.
     fn log(&self, records: u64, conversations: u64) -> Vec<Item> {
         self.part(&mut Writer::default(), 0..records, conversations)
     }
@@ -329,7 +331,7 @@ fn lines(path: &Path) -> Vec<(String, String, Bytes)> {
     BufReader::new(source).lines().map(line).collect()
 }
 
-/// Gives messages the places that apply would.
+/// Assigns seq_ids and ids to messages, as apply would.
 #[derive(Default)]
 struct Writer {
     state: u64,
@@ -344,7 +346,7 @@ impl Writer {
         mixed ^ mixed >> 31
     }
 
-    /// Entries of some eight messages, a message a millisecond.
+    /// Builds record `n`, with eight messages per entry and one message per millisecond.
     fn record(&mut self, conversation: ConversationId, sender: UserId, n: u64, text: &Bytes) -> Item {
         let seq = self.seqs.entry(conversation).and_modify(|seq| *seq += 1).or_insert(1);
         let (seq, time) = (*seq, EPOCH_MS + n);

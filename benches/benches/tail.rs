@@ -1,9 +1,11 @@
-//! What it costs to find out who gets a record: entries of 256 records over 1,000 conversations of two, both connected.
+//! Cost of finding a record's recipients: entries of 256 records over 1,000 two-member conversations, with both members
+//! connected.
 //!
-//! The figure is time a delivery (a record to a connection): 512 of them an entry, sender's connection included.
+//! The result is the time per delivery (one record to one connection). There are 512 per entry, counting the sender's
+//! connection.
 //!
-//! Then of a group of 10,000 at one gateway: an entry of 256 records, which costs no more than the lists that they share, and the end of
-//! that gateway.
+//! A second case uses a group of 10,000 on one gateway. It measures an entry of 256 records, which share their
+//! recipient lists, and the removal of that gateway.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -38,9 +40,9 @@ fn record(conversation: ConversationId, seq: u64) -> CommittedRecord {
     CommittedRecord { head, origin: ConnectionId(0), command_offset: 0, made_body: None }
 }
 
-/// An entry whose records are spread over the conversations `conversation` makes.
+/// Builds an entry whose records are spread over the conversations that `conversation` returns.
 fn entry(index: u64, conversation: impl Fn(u64) -> ConversationId) -> Arc<TailBatch> {
-    // A step that has no factor in common with 1,000 visits them all, far from each other.
+    // A step coprime with 1,000 visits all conversations, in scattered order.
     let pick = |i: u64| conversation((index * RECORDS_PER_ENTRY + i) * 387 % CONVERSATIONS);
     let records = (0..RECORDS_PER_ENTRY).map(|i| record(pick(i), index)).collect();
     let applied = Applied { records, ..Applied::new(SHARD, LogIndex(index), TimeMs(index)) };
@@ -62,7 +64,7 @@ fn hub(groups: bool) -> Hub {
     hub
 }
 
-/// A name, whether the conversations are groups, and which is the nth.
+/// A case: its name, whether it uses groups, and a function that returns the nth conversation.
 type Case<'a> = (&'a str, bool, &'a dyn Fn(u64) -> ConversationId);
 
 fn dispatch(c: &mut Criterion) {

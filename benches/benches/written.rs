@@ -1,14 +1,15 @@
-//! What is written to files for a record, by part: `cargo bench --bench written`.
+//! Write amplification by component: `cargo bench --bench written`.
 //!
-//! Messages of real texts, evenly spread over conversations, go through the log of a node's shards on a real disk; then all is
-//! sealed and merged. The file layer counts every byte. Raw bytes are 72 of a send's head and the body, as everywhere.
-//! Gate: at most 2.4 times raw with level 1, 2.9 with level 2.
+//! Messages with chat texts, spread evenly over conversations, are written to a node's shards on a real disk, then
+//! sealed and merged. The file layer counts every byte. As elsewhere, raw bytes are 72 for a send's header plus the
+//! body. The target is at most 2.4 times raw with level 1 merges, and 2.9 with level 2.
 //!
-//! Sizes keep the proportions of a server's (as many shards as a journal file holds generations, 16 seals a merge) at a
-//! sixteenth of its size. Counts depend neither on the machine nor on what else runs there. Zeros of new journal files are a
-//! cost of beginning: files are recycled afterwards, so the table says which share they have.
+//! Sizes keep a server's proportions (as many shards as a journal file holds generations, 16 seals per merge) at a
+//! sixteenth of the scale. The counts depend neither on the machine nor on its other load. Zero-filling new journal
+//! files is a startup cost, since files are recycled afterwards, so the table shows its share separately.
 //!
-//! `SKEIN_RAW_MB` (default 1,024), `SKEIN_CONVERSATIONS` (default 20,000), `SKEIN_CHAT` (a chat file), `SKEIN_MERGE_INPUTS` (default 16).
+//! Variables: `SKEIN_RAW_MB` (default 1,024), `SKEIN_CONVERSATIONS` (default 20,000), `SKEIN_CHAT` (a chat file) and
+//! `SKEIN_MERGE_INPUTS` (default 16).
 
 use std::path::Path;
 
@@ -38,7 +39,7 @@ fn measure(root: &Path, options: &ShardsOptions, load: &Load, raw_bytes: u64) {
     while raw < raw_bytes {
         raw += shards.send(load, sent, sent + 100_000);
         sent += 100_000;
-        // At full speed merges would wait for the end of the load, and be fewer and larger than a server's.
+        // Without a pause, merges would wait for the end of the load, and be fewer and larger than on a server.
         shards.rest();
     }
     shards.seal();

@@ -1,4 +1,4 @@
-//! What benches share: the shards of a node without sockets, a load for them, and what they ask of their process.
+//! Shared benchmark code: a node's shards without sockets, a load generator and process helpers.
 
 mod load;
 mod process;

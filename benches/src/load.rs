@@ -1,7 +1,7 @@
-//! Messages of 1:1 conversations, each a function of its number.
+//! Generates 1:1 messages, each a function of its number.
 //!
-//! What always holds: message `n` goes to the same conversation with the same text in every run; only the time in its id is the
-//! moment's, so that a message that was refused can be made again.
+//! Invariant: message `n` has the same conversation and text in every run. Only the time in its id is current, so a
+//! refused message can be generated again.
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
@@ -15,7 +15,7 @@ use sequencer::Send;
 pub struct Texts(Vec<(Bytes, logstore::id::BodyHash)>);
 
 impl Texts {
-    /// Those of the file that `SKEIN_CHAT` names, or of the sample in this repository.
+    /// Loads the texts of the file named by `SKEIN_CHAT`, or of the sample in this repository.
     pub fn of_chat() -> Texts {
         let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/sample/sample.jsonl");
         let named = std::env::var_os("SKEIN_CHAT").map(std::path::PathBuf::from);
@@ -32,7 +32,7 @@ impl Texts {
         Texts::from(BufReader::new(source).lines().map(text).collect::<Vec<_>>())
     }
 
-    /// One of so many bytes.
+    /// Creates a single text of `bytes` bytes.
     pub fn of_bytes(bytes: usize) -> Texts {
         Texts::from(vec![Bytes::from(vec![b'x'; bytes])])
     }
@@ -43,19 +43,19 @@ impl Texts {
     }
 }
 
-/// A load: conversations chosen evenly by chance, texts too.
+/// A load that picks conversations and texts uniformly at random.
 pub struct Load {
     conversations: u64,
     texts: Texts,
 }
 
 impl Load {
-    /// Over so many conversations.
+    /// Creates a load over `conversations` conversations.
     pub fn new(conversations: u64, texts: Texts) -> Load {
         Load { conversations, texts }
     }
 
-    /// How many conversations.
+    /// Returns the number of conversations.
     pub fn conversations(&self) -> u64 {
         self.conversations
     }
@@ -66,18 +66,19 @@ impl Load {
         (ConversationId::direct(users[0], users[1]), users)
     }
 
-    /// Where message `n` goes.
+    /// Returns the conversation of message `n`.
     pub fn target(&self, n: u64) -> ConversationId {
         Load::conversation(mixed(n) % self.conversations).0
     }
 
-    /// Message `n`, its id made now.
+    /// Builds message `n`, with `now` as the time in its id.
     pub fn message(&self, n: u64, now: TimeMs) -> Send {
         let chance = mixed(n);
         let (conversation, users) = Load::conversation(chance % self.conversations);
         let more = mixed(chance);
         let (body, body_hash) = &self.texts.0[(more >> 1) as usize % self.texts.0.len()];
-        // A UUIDv7: 12 bits of chance below the version, 62 below the variant; the number alone makes it unique.
+        // A UUIDv7, with 12 random bits after the version and `n` in the 62 bits after the variant, which makes it
+        // unique.
         let random = u128::from(chance & 0xFFF) << 64 | u128::from(n & ((1 << 62) - 1));
         Send {
             conversation,
@@ -92,7 +93,7 @@ impl Load {
     }
 }
 
-/// SplitMix64: the same chances in every run.
+/// SplitMix64: the same pseudorandom values in every run.
 fn mixed(n: u64) -> u64 {
     let z = n.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15);
     let z = (z ^ z >> 30).wrapping_mul(0xBF58_476D_1CE4_E5B9);

@@ -1,7 +1,7 @@
-//! The shards of a node on a disk of their own, without sockets: what is below them works as in a server.
+//! A node's shards in their own directory, without sockets. Everything below them works as in a server.
 //!
-//! What always holds: a message counts as sent when its entry is durable and applied; one that is refused for room is sent
-//! again.
+//! Invariants: a message counts as sent once its entry is durable and applied. A message refused by backpressure is
+//! sent again.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,20 +17,20 @@ use sequencer::{Clock, Command, Effect, Outcome, Proposal, ProposalResult, Seque
 
 use crate::Load;
 
-/// Messages proposed together, as a client's frame has them.
+/// Messages per proposal, as in a client's frame.
 const BATCH: u64 = 64;
-/// Batches on their way, all shards together.
+/// Maximum batches in flight, across all shards.
 const BATCHES: usize = 256;
-/// Whose effects open the conversations: a shard that is not there.
+/// A nonexistent shard, used as the source of the effects that open conversations.
 const ELSEWHERE: ShardId = ShardId(u16::MAX - 1);
 /// Conversations opened with one command.
 const OPENED: u64 = 250;
-/// Longest wait for merges.
+/// Timeout for merges.
 const MERGED_WITHIN: Duration = Duration::from_secs(600);
-/// How long ids of messages are remembered, by log time.
+/// The dedup window, in log time.
 const WINDOW: Duration = Duration::from_secs(3 * 60);
 
-/// Time that runs faster than the machine's, so that windows pass within a bench.
+/// A clock that runs faster than real time, so that time windows pass within a benchmark.
 pub struct ScaledClock {
     began: Instant,
     scale: u32,
@@ -40,18 +40,18 @@ pub struct ScaledClock {
 impl ScaledClock {
     const BEGIN: u64 = 1_800_000_000_000;
 
-    /// `scale` times as fast.
+    /// Creates a clock that runs `scale` times as fast.
     pub fn new(scale: u32) -> Arc<ScaledClock> {
         Arc::new(ScaledClock { began: Instant::now(), scale, ahead_ms: AtomicU64::new(0) })
     }
 
-    /// Puts it forward, if need be, to what a log has reached.
+    /// Advances the clock to `time` if it is behind.
     fn reach(&self, time: TimeMs) {
         let behind = time.0.saturating_sub(self.now().0);
         self.ahead_ms.fetch_add(behind, Ordering::Relaxed);
     }
 
-    /// Puts it forward.
+    /// Advances the clock by `time`.
     pub fn skip(&self, time: Duration) {
         self.ahead_ms.fetch_add(time.as_millis() as u64, Ordering::Relaxed);
     }
@@ -64,16 +64,16 @@ impl Clock for ScaledClock {
     }
 }
 
-/// Sizes; what is not here is as in a server.
+/// Size options. Everything else is as in a server.
 #[derive(Clone, Debug)]
 pub struct ShardsOptions {
-    /// How many shards.
+    /// Number of shards.
     pub shards: u16,
-    /// Of a journal file.
+    /// Size of a journal file.
     pub file_bytes: u64,
     /// Bytes of entries after which a generation is sealed.
     pub seal_bytes: u64,
-    /// So many seals make one merge.
+    /// Number of seals per merge.
     pub merge_inputs: usize,
 }
 
@@ -83,7 +83,7 @@ pub struct Shards {
     journal: Journal,
     sequencer: Arc<Sequencer>,
     options: ShardsOptions,
-    /// What has been written since they were opened.
+    /// Bytes written since the shards were opened.
     pub written: Arc<Written>,
     clock: Arc<ScaledClock>,
 }
@@ -105,7 +105,7 @@ impl Shards {
         let journal = Journal::open(disk, journal_options, dies).expect("a journal that opens");
         let opened = Sequencer::open(sequencer_options(options), journal.clone(), clock.clone());
         let sequencer = runtime.block_on(opened).expect("shards that open");
-        // An earlier life may have put its clock forward.
+        // An earlier run may have advanced its clock.
         sequencer.shards().iter().for_each(|shard| clock.reach(shard.read(|state, _| state.time())));
         Shards { runtime, journal, sequencer, options: options.clone(), written, clock: clock.clone() }
     }
@@ -145,7 +145,7 @@ impl Shards {
         }
     }
 
-    /// Sends messages `from..to` of a load; gives their bytes as sends hold them.
+    /// Sends messages `from..to` of a load. Returns their raw size in bytes.
     pub fn send(&self, load: &Load, from: u64, to: u64) -> u64 {
         let (told, answers) = channel();
         let mut sending = Sending { shards: self, load, told, answers, batches: 0, raw_bytes: 0, refused: Vec::new() };
@@ -175,7 +175,7 @@ impl Shards {
         }
     }
 
-    /// Lets the dedup window pass: what was in it can be merged. It ends at a Seal.
+    /// Lets the dedup window pass, so that the seals in it can be merged. The window ends at a Seal.
     pub fn pass_window(&self) {
         for _ in 0..2 {
             self.clock.skip(WINDOW);
@@ -186,14 +186,14 @@ impl Shards {
         }
     }
 
-    /// Time passes, and what is to be sealed and merged by then is.
+    /// Advances time, and waits for the sealing and merging that becomes due.
     pub fn rest(&self) {
         self.clock.skip(WINDOW);
         self.stores_follow();
     }
 
-    /// Waits until everything is merged that may be; the last seals stay as they are, for they are in the dedup window. A merge that
-    /// is asked for is carried out once a later Seal is published.
+    /// Waits until all possible merges are done. The newest seals stay unmerged, because they are in the dedup window.
+    /// A requested merge runs once a later Seal is published.
     pub fn settle(&self) {
         let began = Instant::now();
         let policy = MergePolicy { seals_min: self.options.merge_inputs, ..MergePolicy::default() };
@@ -206,7 +206,7 @@ impl Shards {
             self.seal();
             self.stores_follow();
         }
-        // What is published last has its store to absorb it.
+        // Wait for the stores to absorb the last published segments.
         self.stores_follow();
     }
 
@@ -276,7 +276,7 @@ fn sequencer_options(options: &ShardsOptions) -> SequencerOptions {
     }
 }
 
-/// Messages on their way.
+/// Tracks the messages in flight.
 struct Sending<'a> {
     shards: &'a Shards,
     load: &'a Load,
@@ -288,7 +288,7 @@ struct Sending<'a> {
 }
 
 impl Sending<'_> {
-    /// Sends messages of one shard; waits if too many are on their way.
+    /// Sends messages to one shard, first waiting if too many batches are in flight.
     fn propose(&mut self, numbers: Vec<u64>) {
         while self.batches >= BATCHES {
             self.hear();

@@ -1,4 +1,4 @@
-//! `skein config`: check and print the configuration, make keys.
+//! `skein config`: checks and prints the configuration, and creates keys.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,7 @@ use gateway::config::{Config, MemoryPlan, Sources, keys_of, load};
 use crate::exit::Outcome;
 use crate::output::{Format, Globals};
 
-/// Every key with its default and what it means.
+/// A configuration file that documents every key and its default.
 pub const COMMENTED: &str = include_str!("../skein.toml");
 
 /// Arguments.
@@ -25,43 +25,43 @@ pub struct Args {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Say whether a node would start with this configuration
+    /// Check whether a node would start with this configuration
     #[command(after_help = "Examples:\n  skein config check --config skein.toml\n  SKEIN_SHARDS=8 skein config check")]
     Check(SourceArgs),
-    /// Print the configuration: every key commented with its default, or what results from file, environment and flags
+    /// Print the documented defaults or the effective configuration
     #[command(
         after_help = "Examples:\n  skein config print > skein.toml                      every key, its default, and what it means\n  \
                       skein config print --effective --config skein.toml   what a node would run with, as TOML\n  \
                       skein config print --effective -o json\n  skein config print --effective -o plain | grep limits"
     )]
     Print(PrintArgs),
-    /// Make the keys a node needs without --dev; keys that exist stay
+    /// Create the keys that a node needs without --dev; existing keys are kept
     #[command(after_help = "Examples:\n  skein config init-keys --data-dir /var/lib/skein")]
     InitKeys(KeyArgs),
 }
 
-/// Where a node's configuration comes from, beside the environment.
+/// Sources of a node's configuration, besides the environment.
 #[derive(ClapArgs, Clone, Debug, Default)]
 pub struct SourceArgs {
     /// Configuration file (TOML)
     #[arg(long, env = "SKEIN_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Where everything the node keeps lies [default: skein-data]
+    /// The node's data directory [default: skein-data]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// Where clients connect [default: 127.0.0.1:7400]
+    /// Listen address for clients [default: 127.0.0.1:7400]
     #[arg(long, value_name = "ADDR")]
     pub listen: Option<String>,
-    /// Where health and metrics answer [default: 127.0.0.1:7401]
+    /// Listen address for health checks and metrics [default: 127.0.0.1:7401]
     #[arg(long, value_name = "ADDR")]
     pub http: Option<String>,
-    /// What this process does: gateway, core, or both [default: gateway,core]
+    /// Roles of this process: gateway, core, or both [default: gateway,core]
     #[arg(long, value_name = "ROLE,ROLE")]
     pub roles: Option<String>,
-    /// Cores that a gateway alone follows, one at a time
+    /// Cores for a standalone gateway; it follows one at a time
     #[arg(long, value_name = "ADDR,ADDR")]
     pub core: Option<String>,
-    /// Any key: --set journal.file_bytes=64MiB
+    /// Set any configuration key, such as --set journal.file_bytes=64MiB
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_and_value)]
     pub set: Vec<(String, String)>,
     /// Development mode: see skein server --help
@@ -73,20 +73,20 @@ pub struct SourceArgs {
 struct PrintArgs {
     #[command(flatten)]
     sources: SourceArgs,
-    /// What results from file, environment and flags, instead of the commented defaults
+    /// Print the result of merging file, environment and flags instead of the defaults
     #[arg(long)]
     effective: bool,
 }
 
 #[derive(ClapArgs)]
 struct KeyArgs {
-    /// The data directory the keys are for
+    /// Data directory to create the keys in
     #[arg(long, value_name = "DIR", env = "SKEIN_DATA_DIR")]
     data_dir: PathBuf,
 }
 
 impl SourceArgs {
-    /// The configuration they make, with this process's environment.
+    /// Loads the configuration from these sources and the process environment.
     pub fn load(&self) -> anyhow::Result<Config> {
         let environment =
             std::env::vars_os().filter_map(|(name, text)| Some((name.into_string().ok()?, text.into_string().ok()?)));
@@ -111,7 +111,7 @@ fn key_and_value(text: &str) -> Result<(String, String), String> {
     Ok((key.trim().into(), value.trim().into()))
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: Args, globals: &Globals) -> Outcome {
     match args.command {
         Command::Check(sources) => check(&sources, globals),

@@ -1,6 +1,7 @@
-//! `skein demo`: the whole job in one command.
+//! `skein demo`: an end-to-end demonstration in one command.
 //!
-//! A dev node as a child process, a replay of real-looking chat against it, verified; then the node is left running.
+//! Starts a dev node as a child process, replays a sample of invented chat, verifies the result and leaves the node
+//! running.
 
 use std::path::{Path, PathBuf};
 
@@ -14,9 +15,9 @@ use crate::exit::Outcome;
 use crate::output::Globals;
 use crate::replay::{self, Chat};
 
-/// Some 500 messages in many languages and scripts, written for the purpose.
+/// About 500 invented messages in many languages and scripts.
 const SAMPLE: &[u8] = include_bytes!("../sample/sample.jsonl");
-/// Where a node listens by default; others are taken where these are in use.
+/// Default client and HTTP ports. Free ports are used instead if these are taken.
 const PORTS: (u16, u16) = (7400, 7401);
 
 /// Arguments.
@@ -26,10 +27,10 @@ const PORTS: (u16, u16) = (7400, 7401);
     skein demo --file chat.jsonl.gz --data-dir ./skein-data\n  \
     skein demo --exit")]
 pub struct Args {
-    /// Another chat file than the sample: JSON lines, plain or gzip
+    /// Chat file to replay instead of the invented sample: JSON lines, plain or gzip
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Where the node keeps its data [default: a temporary directory, removed at the end]
+    /// The node's data directory [default: a temporary directory, removed on exit]
     #[arg(long, value_name = "D")]
     data_dir: Option<PathBuf>,
     /// Stop the node at the end instead of leaving it running
@@ -37,7 +38,7 @@ pub struct Args {
     exit: bool,
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: Args, globals: &Globals) -> Outcome {
     let chat = match &args.file {
         Some(file) => Chat::open(file).with_context(|| file.display().to_string())?,
@@ -68,7 +69,7 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
     Ok(node.wait()?)
 }
 
-/// What to type next.
+/// Returns suggested commands to try next.
 fn next_commands(server: &str, usual: bool, data_dir: &Path) -> String {
     let ((name, password), (peer, _)) = (DEMO_ACCOUNTS[0], DEMO_ACCOUNTS[1]);
     let server = if usual { String::new() } else { format!(" --server {server}") };

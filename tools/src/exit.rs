@@ -1,13 +1,13 @@
-//! Exit codes, the same for every command:
+//! Exit codes, which are the same for every command:
 //!
-//! | code | means |
+//! | code | meaning |
 //! |---|---|
-//! | 0 | done |
-//! | 1 | failed: this machine, this configuration, this data; the line on stderr says what |
-//! | 2 | usage: the command line is not understood |
+//! | 0 | success |
+//! | 1 | a failure of this machine, configuration or data; stderr has the details |
+//! | 2 | invalid command line |
 //! | 3 | refused by the server |
 //! | 4 | the server cannot be reached |
-//! | 5 | a verification found a difference, or rot |
+//! | 5 | a verification found a mismatch or corruption |
 //! | 70 | a running node stopped itself because a write or sync failed |
 //! | 130 | a second signal ended a node that was draining |
 
@@ -15,25 +15,25 @@ use std::process::ExitCode;
 
 use gateway::client::{Error, TlsProblem};
 
-/// What ended a command, when it was not success.
+/// The reason a command failed.
 #[derive(Debug)]
 pub enum Failure {
-    /// Anything of ours or the machine's.
+    /// A local error, in this program or on this machine.
     Failed(anyhow::Error),
-    /// The command line makes no sense.
+    /// The command line is invalid.
     Usage(String),
     /// The server answered with a typed error.
     Refused(anyhow::Error),
-    /// No server there.
+    /// The server cannot be reached.
     Unreachable(anyhow::Error),
     /// A verification found a difference.
     Mismatch(String),
-    /// Somebody could not wait.
+    /// A signal interrupted the command.
     Interrupted,
 }
 
 impl<E: Into<anyhow::Error>> From<E> for Failure {
-    /// What the client library says has an exit code of its own, whatever context was put around it.
+    /// Maps client library errors to their own exit codes, even when they are wrapped in context.
     fn from(error: E) -> Failure {
         let error = error.into();
         match error.downcast_ref::<Error>() {
@@ -58,7 +58,7 @@ const NO_SERVER: &str = "start a node with `skein server --dev`, or name a runni
 const SPEAK_TLS: &str =
     "say whom to trust: --ca FILE (its certificate, or who signed it), or --tls (what this machine trusts)";
 
-/// What to do about a server with which there is no TLS.
+/// Returns advice for a failed TLS connection.
 fn remedy_without_tls(why: &TlsProblem) -> &'static str {
     match why {
         TlsProblem::NotSpoken => "leave --tls and --ca away, or name its TLS port with --server ADDR",
@@ -69,7 +69,7 @@ fn remedy_without_tls(why: &TlsProblem) -> &'static str {
     }
 }
 
-/// What to type after a refusal.
+/// Returns advice for a refusal.
 fn remedy_of(refusal: &gateway::client::Refusal) -> &'static str {
     match refusal.code() {
         Some(fanout::Code::Unauthenticated | fanout::Code::SessionOver) => "sign in with `skein login NAME`",
@@ -86,7 +86,7 @@ fn remedy_of(refusal: &gateway::client::Refusal) -> &'static str {
 pub type Outcome = Result<(), Failure>;
 
 impl Failure {
-    /// What it says on stderr.
+    /// Returns the message for stderr.
     pub fn words(self) -> String {
         self.code_and_words().1
     }
@@ -103,7 +103,7 @@ impl Failure {
     }
 }
 
-/// Says in one line what failed, and gives the exit code.
+/// Prints any failure as one line and returns the exit code.
 pub fn report(outcome: Outcome) -> ExitCode {
     let Err(failure) = outcome else { return ExitCode::SUCCESS };
     let (code, words) = failure.code_and_words();

@@ -1,6 +1,6 @@
-//! `skein`: the server, and everything operators and people do by hand.
+//! The `skein` binary: the server, and the command-line tools for operators and users.
 //!
-//! JSON and tables go to stdout, words to stderr. Exit codes are in [`exit`].
+//! JSON and tables go to stdout, messages to stderr. Exit codes are in [`exit`].
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -66,45 +66,48 @@ enum Command {
     Server(server::Args),
     /// Check or print the configuration
     Config(config::Args),
-    /// Start a dev node, replay a sample of real chat, verify it, and leave the node running
+    /// Start a dev node, replay and verify a sample of invented chat, and keep running
     Demo(demo::Args),
-    /// What developers start by hand: a whole cluster on this machine
+    /// Run a local cluster for development
     Dev(dev::Args),
-    /// Clusters: certificates of nodes, who leads what, moving that
+    /// Manage a cluster: certificates, status and leadership
     Cluster(cluster::Args),
-    /// Replay a chat file as its senders over the client protocol, and verify what is stored
+    /// Replay a chat file through the client protocol and verify what is stored
     Replay(replay::Args),
-    /// Measure
+    /// Run benchmarks
     Bench(bench::Args),
-    /// Break nodes of one's own under load, and check everything that clients were told
+    /// Inject faults into test nodes under load and check what clients observed
     Torture(torture::Args),
-    /// Accounts, for administrators
+    /// Manage accounts (requires the admin key)
     #[command(name = "user")]
     AdminUser(admin::UserArgs),
-    /// What conversations keep, for administrators
+    /// Trim conversations and set retention (requires the admin key)
     Conversation(admin::ConversationArgs),
-    /// Access tokens, for administrators
+    /// Mint access tokens (requires the admin key)
     Token(admin::TokenArgs),
-    /// Other servers that are told what happens here, for administrators
+    /// Manage webhooks (requires the admin key)
     Webhook(admin::WebhookArgs),
-    /// Offline push: try a provider
+    /// Test a push notification provider
     Push(push::Args),
-    /// Shards, for administrators
+    /// List and seal shards (requires the admin key)
     Shard(admin::ShardArgs),
-    /// The log on disk: list, show, count, find, verify, rebuild while no node runs; compact while one does
+    /// Inspect, verify, rebuild or compact the log on disk
+    ///
+    /// Listing, showing, counting, finding, verifying and rebuilding are for a stopped node. Compaction needs a running
+    /// one.
     Log(log::Args),
-    /// Write everything a running node holds at one moment of all its shards
+    /// Export a consistent snapshot of a running node
     Export(export::Args),
-    /// Save what a running node holds, list saves, restore one
+    /// Create, list and restore backups
     Backup(backup::Args),
-    /// Make a new node's data directory of an export, or take one into a running cluster
+    /// Import an export into a new data directory or a running cluster
     Import(import::Args),
     #[command(flatten)]
     User(user::Command),
 }
 
 fn main() -> std::process::ExitCode {
-    // Before anything that could speak TLS: ring is the one provider this program is built with.
+    // Must precede any use of TLS. ring is the only crypto provider in this build.
     let _ = rustls::crypto::ring::default_provider().install_default();
     open_files::raise_limit();
     let matches = Cli::command().get_matches();
@@ -141,7 +144,8 @@ fn main() -> std::process::ExitCode {
     })
 }
 
-/// Whether a client's TLS was asked for on the command line. (Variables may be there for other commands.)
+/// Whether `--tls` or `--ca` was given on the command line. Environment variables do not count: they may be meant for
+/// other commands.
 fn types_tls(matches: &clap::ArgMatches) -> bool {
     let typed = |matches: &clap::ArgMatches, id| matches.value_source(id) == Some(ValueSource::CommandLine);
     let levels = std::iter::successors(Some(matches), |matches| matches.subcommand().map(|(_, sub)| sub));

@@ -1,31 +1,33 @@
-//! The files that this process may have open: a connection is one.
+//! File descriptor limits. Each connection uses one descriptor.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// What a node of a few shards has open beside its clients' connections.
+/// Descriptors that a node with a few shards needs besides client connections.
 const OTHERS: u64 = 300;
 
-/// How many this process may have at most.
+/// Returns the hard limit on open files.
 pub fn open_files_max() -> usize {
     getrlimit(Resource::Nofile).maximum.map_or(usize::MAX, |most| most as usize)
 }
 
-/// How many connections a node on this machine may have at most.
+/// Returns the most connections that a node on this machine can hold.
 pub fn connections_max() -> usize {
     open_files_max().saturating_sub(OTHERS as usize)
 }
 
-/// As many as the system grants: the usual soft limit is 1,024.
+/// Raises the soft limit, usually 1,024, to the hard limit.
 pub fn raise_limit() {
     let most = getrlimit(Resource::Nofile).maximum;
-    // Refused: the old limit holds, and connections beyond it are refused one by one.
+    // On failure the old limit stays, and connections beyond it are refused individually.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most });
 }
 
-/// Has the system's table of them grow now to what so many connections take, 8 bytes each. To be called before there is a second thread.
+/// Grows the kernel's descriptor table in advance to fit `connections`, at 8 bytes each. Call this before starting a
+/// second thread.
 ///
-/// Linux doubles the table when it is full, and in a process with threads it then waits until every core has been seen to let go of the old
-/// one: 10 to 30 ms in `accept`, on a worker, and most often just when a crowd comes. It never shrinks.
+/// Linux doubles the table when it is full. In a multithreaded process it then waits until every core has released the
+/// old table. That stalls a worker in `accept` for 10 to 30 ms, usually during a burst of connections. The table never
+/// shrinks.
 pub fn make_room(connections: u64) {
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let last = connections.saturating_add(OTHERS).min(limit).saturating_sub(1);

@@ -1,7 +1,7 @@
-//! What every command has in common: where the server is, who asks, and how answers are printed.
+//! Options and output shared by all commands: server address, profile and output format.
 //!
-//! Answers go to stdout, words to stderr. JSON is one value a line. In tables and plain lines control characters are
-//! shown as escapes, so that nobody's message moves anybody's cursor.
+//! Results go to stdout and messages to stderr. JSON output has one value per line. Table and plain output escape
+//! control characters, so that a message cannot control the terminal.
 
 use std::fmt::Write as _;
 use std::io::{self, BufWriter, Stdout, Write};
@@ -12,66 +12,66 @@ use serde::Serialize;
 
 use crate::exit::Failure;
 
-/// How answers are printed on stdout.
+/// Output format on stdout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// For people.
+    /// Human-readable table
     #[default]
     Table,
-    /// One JSON value a line.
+    /// One JSON value per line
     Json,
-    /// Bare values, tab-separated.
+    /// Tab-separated values
     Plain,
 }
 
-/// Options every command understands.
+/// Options that every command accepts.
 #[derive(Args, Clone, Debug, Default)]
 pub struct Globals {
-    /// How answers are printed on stdout
+    /// Output format
     #[arg(short = 'o', long = "output", global = true, value_enum, default_value = "table")]
     pub output: Format,
     /// Address of the server's client port [default: the profile's, else 127.0.0.1:7400]
     #[arg(long, global = true, env = "SKEIN_SERVER", value_name = "ADDR")]
     pub server: Option<String>,
-    /// Saved sign-in to use [default: the last one signed in]
+    /// Saved profile to use [default: the last one signed in]
     #[arg(long, global = true, env = "SKEIN_PROFILE", value_name = "NAME")]
     pub profile: Option<String>,
-    /// Speak TLS, trusting what this machine trusts
+    /// Connect with TLS, trusting the system's root certificates
     #[arg(long, global = true, env = "SKEIN_TLS")]
     pub tls: bool,
-    /// Speak TLS, trusting the certificates in this PEM file
+    /// Connect with TLS, trusting the certificates in this PEM file
     #[arg(long, global = true, env = "SKEIN_CA", value_name = "FILE")]
     pub ca: Option<PathBuf>,
 }
 
 impl Globals {
-    /// The same for a server that this process has started itself, without TLS.
+    /// Returns these options for a server that this process started itself, without TLS.
     pub fn with_local(&self, server: std::net::SocketAddr) -> Globals {
         Globals { server: Some(server.to_string()), tls: false, ca: None, ..self.clone() }
     }
 }
 
-/// Something that is printed as a row of a table, a JSON object or a plain line.
+/// A value that can be printed as a table row, a JSON object or a plain line.
 pub trait Row: Serialize {
-    /// The table's head.
+    /// Column headings.
     const COLUMNS: &'static [&'static str];
-    /// One cell a column.
+    /// Returns one cell per column.
     fn cells(&self) -> Vec<String>;
 }
 
-/// Prints answers on stdout.
+/// Prints results to stdout.
 pub struct Printer {
     format: Format,
     out: BufWriter<Stdout>,
 }
 
 impl Printer {
-    /// In the format asked for.
+    /// Creates a printer for the selected format.
     pub fn new(globals: &Globals) -> Printer {
         Printer { format: globals.output, out: BufWriter::new(io::stdout()) }
     }
 
-    /// The format asked for.
+    /// Returns the selected format.
     pub fn format(&self) -> Format {
         self.format
     }
@@ -85,7 +85,7 @@ impl Printer {
         self.flush()
     }
 
-    /// Prints one answer: in a table one line a column.
+    /// Prints a single result. In table format, each column gets its own line.
     pub fn one<R: Row>(&mut self, row: &R) -> Result<(), Failure> {
         match self.format {
             Format::Table => {
@@ -99,7 +99,7 @@ impl Printer {
         self.flush()
     }
 
-    /// Prints one row of many, as they come: in a table as a line of its cells.
+    /// Prints one row of a stream. In table format, its cells go on one line.
     pub fn row<R: Row>(&mut self, row: &R) -> Result<(), Failure> {
         match self.format {
             Format::Table => {
@@ -110,12 +110,12 @@ impl Printer {
         }
     }
 
-    /// Prints a line as it is.
+    /// Prints a line unchanged.
     pub fn line(&mut self, line: &str) -> Result<(), Failure> {
         written(writeln!(self.out, "{line}"))
     }
 
-    /// Gives what was printed to whoever reads stdout.
+    /// Flushes stdout.
     pub fn flush(&mut self) -> Result<(), Failure> {
         written(self.out.flush())
     }
@@ -146,7 +146,7 @@ impl Printer {
     }
 }
 
-/// The text with control characters, line ends and tabs as escapes.
+/// Escapes control characters, including newlines and tabs, and bidirectional overrides.
 pub fn visible(text: &str) -> String {
     if !text.chars().any(|c| c.is_control() || is_reordering(c)) {
         return text.to_owned();
@@ -161,12 +161,12 @@ pub fn visible(text: &str) -> String {
     })
 }
 
-/// Characters that turn around the rest of a line.
+/// Whether `c` is a bidirectional control character, which can reorder the rest of a line.
 fn is_reordering(c: char) -> bool {
     matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Whoever reads stdout may stop reading: that ends the program without a complaint.
+/// Exits quietly on a broken pipe, since the reader of stdout may stop early.
 fn written(result: io::Result<()>) -> Result<(), Failure> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),

@@ -1,14 +1,14 @@
-//! Saved sign-ins: who, where, with which tokens, and how far this device has been shown what.
+//! Saved profiles: account, server, tokens and this device's sync progress.
 //!
 //! ```text
 //! $XDG_CONFIG_HOME/skein/ (else ~/.config/skein/)
-//!     current                 name of the profile used when none is named
-//!     NAME.json               the sign-in; 0600, like every file here
+//!     current                 name of the default profile
+//!     NAME.json               the profile; mode 0600, like every file here
 //!     NAME.progress.json      the cursor of `skein tail`
-//!     NAME.lock               held while tokens are exchanged: a refresh token is good once
+//!     NAME.lock               held during a token refresh, because a refresh token is single-use
 //! ```
 //!
-//! What always holds: a file is replaced whole or not at all.
+//! Invariant: files are replaced atomically.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Write};
@@ -24,28 +24,28 @@ use serde::{Deserialize, Serialize};
 pub struct Profile {
     /// Address of the server's client port.
     pub server: String,
-    /// The account.
+    /// The account's name.
     pub name: String,
-    /// The account's number.
+    /// The account's id.
     pub user: u64,
-    /// For `hello`.
+    /// Access token for `hello`.
     pub access_token: String,
-    /// For the next pair.
+    /// Refresh token, exchanged for the next pair of tokens.
     pub refresh_token: String,
-    /// When the access token ends, Unix time.
+    /// Expiry of the access token, in Unix milliseconds.
     pub access_expires_ms: u64,
-    /// What this installation calls itself.
+    /// Device name of this installation.
     pub device: String,
-    /// Speak TLS.
+    /// Whether to connect with TLS.
     #[serde(default)]
     pub tls: bool,
-    /// Trust these certificates.
+    /// File of certificates to trust.
     #[serde(default)]
     pub ca: Option<PathBuf>,
 }
 
 impl Profile {
-    /// Takes over new tokens.
+    /// Stores new tokens.
     pub fn set_tokens(&mut self, tokens: &Tokens) {
         self.name = tokens.user.name.clone();
         self.user = tokens.user.id.0;
@@ -55,14 +55,14 @@ impl Profile {
     }
 }
 
-/// Where profiles are kept.
+/// A directory of profiles.
 #[derive(Clone, Debug)]
 pub struct Profiles {
     dir: PathBuf,
 }
 
 impl Profiles {
-    /// Those of this user.
+    /// Returns the profile store of the current OS user.
     pub fn of_this_user() -> anyhow::Result<Profiles> {
         let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
         let config = set("XDG_CONFIG_HOME").or_else(|| set("HOME").map(|home| home.join(".config")));
@@ -70,12 +70,12 @@ impl Profiles {
         Ok(Profiles::in_dir(&config.join("skein")))
     }
 
-    /// Those in a directory.
+    /// Returns the profile store in `dir`.
     pub fn in_dir(dir: &Path) -> Profiles {
         Profiles { dir: dir.to_owned() }
     }
 
-    /// The profile's content; `None`: there is none of that name.
+    /// Loads a profile. Returns `None` if it does not exist.
     pub fn load(&self, profile: &str) -> anyhow::Result<Option<Profile>> {
         read_json(&self.file(profile, "json"))
     }
@@ -85,7 +85,7 @@ impl Profiles {
         self.write(&self.file(profile, "json"), &serde_json::to_vec_pretty(content)?)
     }
 
-    /// Removes a profile; `false`: there was none.
+    /// Removes a profile. Returns `false` if it did not exist.
     pub fn remove(&self, profile: &str) -> anyhow::Result<bool> {
         let existed = remove_file(&self.file(profile, "json"))?;
         remove_file(&self.file(profile, "progress.json"))?;
@@ -96,7 +96,7 @@ impl Profiles {
         Ok(existed)
     }
 
-    /// All of them, by name.
+    /// Lists all profiles, sorted by name.
     pub fn list(&self) -> anyhow::Result<Vec<(String, Profile)>> {
         let entries = match fs::read_dir(&self.dir) {
             Ok(entries) => entries,
@@ -115,22 +115,22 @@ impl Profiles {
         Ok(found)
     }
 
-    /// How far the profile's device has been shown what.
+    /// Loads the profile's sync progress.
     pub fn progress(&self, profile: &str) -> anyhow::Result<Progress> {
         Ok(read_json(&self.file(profile, "progress.json"))?.unwrap_or_default())
     }
 
-    /// Notes how far it has.
+    /// Saves the profile's sync progress.
     pub fn save_progress(&self, profile: &str, progress: &Progress) -> anyhow::Result<()> {
         self.write(&self.file(profile, "progress.json"), &serde_json::to_vec(progress)?)
     }
 
-    /// Forgets how far it had.
+    /// Deletes the profile's sync progress.
     pub fn forget_progress(&self, profile: &str) -> anyhow::Result<()> {
         remove_file(&self.file(profile, "progress.json")).map(|_| ())
     }
 
-    /// The profile used when none is named.
+    /// Returns the name of the default profile.
     pub fn current(&self) -> anyhow::Result<Option<String>> {
         let file = self.dir.join("current");
         match fs::read_to_string(&file) {
@@ -140,12 +140,12 @@ impl Profiles {
         }
     }
 
-    /// Makes a profile the one used when none is named.
+    /// Sets the default profile.
     pub fn set_current(&self, profile: &str) -> anyhow::Result<()> {
         self.write(&self.dir.join("current"), profile.as_bytes())
     }
 
-    /// Holds the profile's tokens against other processes until the file is dropped.
+    /// Locks the profile's tokens against other processes until the returned file is dropped.
     pub fn lock(&self, profile: &str) -> anyhow::Result<File> {
         self.create_dir()?;
         let path = self.file(profile, "lock");
@@ -176,7 +176,7 @@ impl Profiles {
     }
 }
 
-/// The profile's name as a file name: whatever is not plainly harmless is written as its bytes.
+/// Converts a profile name to a file name, percent-encoding all but ASCII letters, digits, `-` and `_`.
 fn file_name(profile: &str) -> String {
     let mut name = String::with_capacity(profile.len());
     for byte in profile.bytes() {
@@ -188,7 +188,7 @@ fn file_name(profile: &str) -> String {
     name
 }
 
-/// The inverse of [`file_name`]; `None`: it is not the file of a profile.
+/// The inverse of [`file_name`]. Returns `None` if the file is not a profile.
 fn name_of_file(file: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(file.len());
     let mut rest = file.as_bytes();

@@ -1,4 +1,4 @@
-//! `skein push`: tries the providers of push that a configuration names.
+//! `skein push`: tests the configured push notification providers.
 
 use std::io::{IsTerminal, stderr};
 use std::time::Instant;
@@ -23,7 +23,7 @@ pub struct Args {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Send one push through a provider of the configuration, and print what came of it
+    /// Send one notification through a configured provider and print the outcome
     #[command(after_help = "Examples:\n  \
         skein push test --provider apple --token 00fc13adff78 --config skein.toml\n  \
         skein push test --provider mine --token me --title Hello --body 'Lunch?' --config skein.toml -o json\n\n\
@@ -33,30 +33,30 @@ enum Command {
 
 #[derive(ClapArgs)]
 struct TestArgs {
-    /// The provider's name: push.providers.NAME
+    /// The provider's name, as in push.providers.NAME
     #[arg(long, value_name = "NAME")]
     provider: String,
-    /// What the provider calls the device, as its app was told
+    /// The device token that the provider gave the app
     #[arg(long, value_name = "TOKEN")]
     token: String,
-    /// What the phone shows first
+    /// Title of the notification
     #[arg(long, value_name = "TEXT", default_value = "Skein")]
     title: String,
-    /// What it shows below
+    /// Body of the notification
     #[arg(long, value_name = "TEXT", default_value = "Push works")]
     body: String,
     #[command(flatten)]
     sources: SourceArgs,
 }
 
-/// What came of it.
+/// Output row for the outcome.
 #[derive(Serialize)]
 struct Tried<'a> {
     provider: &'a str,
     outcome: &'static str,
-    /// The provider's words.
+    /// The reason that the provider gave.
     reason: &'a str,
-    /// When to try again.
+    /// Delay before a retry.
     after_ms: Option<u64>,
     took_ms: u64,
 }
@@ -70,10 +70,10 @@ impl Row for Tried<'_> {
     }
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: Args, globals: &Globals) -> Outcome {
     let Command::Test(args) = args.command;
-    // What does not answer, and why, is told there.
+    // Enable the push module's debug log, which explains connection failures.
     let lines = tracing_subscriber::fmt().with_env_filter("fanout::push=debug").with_writer(stderr);
     let lines = lines.with_ansi(stderr().is_terminal());
     let _ = lines.without_time().with_target(false).try_init();

@@ -34,24 +34,24 @@ Exit codes: 1 does not start (the line says why and what to do), 70 a write or s
 pub struct Args {
     #[command(flatten)]
     sources: SourceArgs,
-    /// A node of a cluster to ask for a place in it, when the data directory has none; may be repeated
+    /// Address of a cluster node to join through, if the data directory has not joined yet; may be repeated
     #[arg(long, value_name = "ADDR")]
     join: Vec<String>,
-    /// Serve what is sound of a damaged data directory, for reading alone; nothing in it is changed
+    /// Read-only recovery: serve the intact parts of a corrupt data directory without changing it
     #[arg(long)]
     read_around_damage: bool,
-    /// Plant a bug, for the checker of `skein torture` to find
+    /// Inject a bug for the checker of `skein torture` to find
     #[cfg(feature = "plants")]
     #[arg(long, value_name = "NAME", hide = true)]
     plant: Option<logstore::plants::Plant>,
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(mut args: Args) -> Outcome {
     if !args.join.is_empty() {
         args.sources.set.push(("cluster.join".into(), args.join.join(",")));
     }
-    // A gateway alone keeps nothing, so there is nothing to be decided about how.
+    // A standalone gateway stores nothing, so it needs neither `--dev` nor a configuration file.
     let is_alone = args.sources.core.is_some() || args.sources.roles.as_deref() == Some("gateway");
     if !args.sources.dev && args.sources.config.is_none() && !is_alone {
         return Err(Failure::Usage(
@@ -75,12 +75,12 @@ pub fn run(mut args: Args) -> Outcome {
             false => serve_alone(config).await,
         }
     })?;
-    // Whatever still runs belongs to connections that did not go in time.
+    // Any remaining tasks belong to connections that did not close in time.
     runtime.shutdown_timeout(std::time::Duration::from_secs(1));
     Ok(())
 }
 
-/// The first touch of each stops a worker for up to 5 ms.
+/// Disables transparent huge pages, because the first touch of each stalls a worker for up to 5 ms.
 fn do_without_huge_pages() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
@@ -88,7 +88,8 @@ fn do_without_huge_pages() {
     }
 }
 
-/// One with so many workers; 0: one for each core. A single one takes its tasks strictly in turn, so that more of them go together.
+/// Builds a runtime with `workers` threads, or one per core for 0. A single worker runs tasks strictly in turn, which
+/// improves batching.
 fn runtime(workers: u16) -> std::io::Result<Runtime> {
     let mut builder = if workers == 1 { Builder::new_current_thread() } else { Builder::new_multi_thread() };
     if workers > 1 {
@@ -101,7 +102,7 @@ async fn serve(config: Config, around_damage: bool) -> Result<(), Failure> {
     let mut signals = Signals::new()?;
     let node = tokio::select! {
         node = start(config.clone(), around_damage) => node?,
-        // Nothing is accepted yet, so there is nothing to finish.
+        // No connection has been accepted yet, so there is nothing to drain.
         () = signals.next() => return Ok(()),
     };
     eprintln!("{}", if around_damage { read_only_message(&node) } else { start_message(&node, &config) });
@@ -159,8 +160,8 @@ fn start_logging(config: &Config) -> anyhow::Result<()> {
     use tracing_subscriber::{EnvFilter, fmt};
 
     let asked = &config.log.level;
-    // openraft tells much at info that says nothing to an operator, and its core warns of every vote that a first election
-    // overtakes; who wants that names it.
+    // Quiet openraft unless the filter names it: its info messages mean little to operators, and its core warns about
+    // every vote that a first election supersedes.
     let quiet = "openraft=warn,openraft::core::raft_core=error";
     let directives = if asked.contains("openraft") { asked.clone() } else { format!("{asked},{quiet}") };
     let filter =
@@ -177,7 +178,7 @@ fn start_logging(config: &Config) -> anyhow::Result<()> {
     started.map_err(|error| anyhow::anyhow!("cannot start logging: {error}"))
 }
 
-/// What runs, where, what an acknowledgement means, what is relaxed, and what to type next.
+/// Builds the startup message: addresses, durability, relaxed dev settings and suggested commands.
 fn start_message(node: &Node, config: &Config) -> String {
     let data = std::path::absolute(node.data_dir()).unwrap_or_else(|_| node.data_dir().to_path_buf());
     let tls = if config.has_tls() { "TLS 1.3" } else { "plain TCP" };
@@ -207,7 +208,7 @@ fn start_message(node: &Node, config: &Config) -> String {
     lines.join("\n")
 }
 
-/// What a gateway without a core says.
+/// Builds the startup message of a standalone gateway.
 fn gateway_message(gateway: &GatewayNode, config: &Config, cores: &str) -> String {
     let tls = if config.has_tls() { "TLS 1.3" } else { "plain TCP" };
     let server = gateway.client_addr();
@@ -222,7 +223,7 @@ fn gateway_message(gateway: &GatewayNode, config: &Config, cores: &str) -> Strin
     .join("\n")
 }
 
-/// What a node that reads around damage says.
+/// Builds the startup message of a node in read-only recovery mode.
 fn read_only_message(node: &Node) -> String {
     let data = node.data_dir().display();
     let damaged = node.sequencer().shards().iter().filter(|shard| shard.is_damaged()).count();

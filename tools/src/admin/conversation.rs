@@ -1,4 +1,4 @@
-//! `skein conversation`: how long a conversation keeps its records.
+//! `skein conversation`: trimming and retention of conversations.
 
 use std::time::{Duration, Instant};
 
@@ -12,9 +12,9 @@ use crate::exit::Failure;
 use crate::output::{Globals, Printer, Row};
 use crate::user::conversation_id;
 
-/// How long one request may take.
+/// Time budget of one sweep request.
 const SWEEP_WITHIN: Duration = Duration::from_secs(5);
-/// Milliseconds of a day.
+/// Milliseconds in a day.
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
 /// Arguments of `trim`.
@@ -23,7 +23,7 @@ pub struct TrimArgs {
     /// The conversation's id, as `skein conversations -o json` prints it
     #[arg(value_name = "ID")]
     conversation: String,
-    /// The first record that stays; one above the newest: none does
+    /// First record to keep; one above the newest removes all records
     #[arg(long, value_name = "SEQ", value_parser = clap::value_parser!(u64).range(1..))]
     before: u64,
     #[command(flatten)]
@@ -37,16 +37,16 @@ pub struct RetainArgs {
     /// The conversation's id, as `skein conversations -o json` prints it
     #[arg(value_name = "ID")]
     conversation: String,
-    /// Keep what is not older
+    /// Keep records for N days
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=36_500))]
     days: Option<u64>,
-    /// Keep so many of the newest records
+    /// Keep the newest N records
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
-    /// Keep everything, whatever the configuration says
+    /// Keep everything, regardless of the configured retention
     #[arg(long)]
     off: bool,
-    /// As the configuration says
+    /// Use the configured retention
     #[arg(long = "default")]
     by_default: bool,
     #[command(flatten)]
@@ -93,10 +93,10 @@ impl Row for RetainRow {
 /// Arguments of `sweep`.
 #[derive(Args)]
 pub struct SweepArgs {
-    /// Also more than 5 % of a shard's messages in a day
+    /// Allow removing more than 5% of a shard's messages in a day
     #[arg(long)]
     force: bool,
-    /// How long to go on
+    /// Maximum time to keep sweeping
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = humantime::parse_duration)]
     timeout: Duration,
     #[command(flatten)]
@@ -120,7 +120,7 @@ impl Row for SweptRow {
     }
 }
 
-/// Trims what need not be kept, in as many requests as it takes.
+/// Trims records that are past their retention, using as many requests as needed.
 pub async fn sweep(args: SweepArgs, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, _) = connect(&args.admin, globals).await?;
     let until = Instant::now() + args.timeout;
@@ -155,7 +155,7 @@ pub async fn trim(args: TrimArgs, globals: &Globals, printer: &mut Printer) -> R
     printer.list(&[TrimRow { conversation: conversation.to_string(), before_seq: before.0, messages }])
 }
 
-/// Says how long a conversation keeps its records.
+/// Sets a conversation's retention.
 pub async fn retain(args: RetainArgs, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let conversation = conversation_id(&args.conversation)?;
     let (age_ms, records) = (args.days.map_or(0, |days| days * DAY_MS), args.count.unwrap_or(0));

@@ -12,7 +12,7 @@ use crate::exit::Failure;
 use crate::output::{Globals, Printer, Row, visible};
 use crate::user::log_time;
 
-/// How often the server is asked how far it is.
+/// Interval between polls for progress.
 const LOOK: Duration = Duration::from_millis(500);
 /// The one reason for a pending node that passes without the operator.
 const CLEANING: &str = "cleaning";
@@ -27,13 +27,13 @@ pub struct EraseArgs {
     /// The user's name
     #[arg(value_name = "NAME", required_unless_present = "status", conflicts_with = "status")]
     name: Option<String>,
-    /// Say which erasures are not done, and what they wait for
+    /// List pending erasures and what each is waiting for
     #[arg(long)]
     status: bool,
-    /// Return when no reader sees the messages any more; files follow
+    /// Return once the messages are hidden from readers; files are rewritten later
     #[arg(long, conflicts_with = "status")]
     no_wait: bool,
-    /// How long to wait for files
+    /// Maximum time to wait for the files to be rewritten
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = humantime::parse_duration)]
     timeout: Duration,
     #[command(flatten)]
@@ -72,7 +72,7 @@ impl Row for ErasureRow {
     }
 }
 
-/// What was done.
+/// The result of an erasure.
 #[derive(Serialize)]
 struct DoneRow {
     user: String,
@@ -97,7 +97,7 @@ impl Row for DoneRow {
     }
 }
 
-/// Erases a user's messages, or says how far erasures are.
+/// Erases a user's messages, or lists pending erasures.
 pub async fn run(args: EraseArgs, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, _) = connect(&args.admin, globals).await?;
     let Some(name) = args.name else {
@@ -132,7 +132,7 @@ pub async fn run(args: EraseArgs, globals: &Globals, printer: &mut Printer) -> R
     )))
 }
 
-/// Waits until the server lists the user's erasures no more, or time is over.
+/// Waits until the server no longer lists the user's erasures, or the deadline passes.
 async fn wait(connection: &Connection, begun: Vec<Erasure>, until: Instant) -> Result<Vec<Erasure>, Failure> {
     let is_of_these = |erasure: &Erasure| begun.iter().any(|one| one.user == erasure.user);
     let (mut pending, mut absent) = (begun.clone(), Vec::new());

@@ -14,15 +14,15 @@ use super::{AdminArgs, connect};
 use crate::exit::Failure;
 use crate::output::{Globals, Printer, Row};
 
-/// Accounts in one request.
+/// Accounts per request.
 const ACCOUNTS_A_REQUEST: usize = 256;
-/// Names and PHC strings are far shorter.
+/// Maximum line length. Names and PHC strings are far shorter.
 const LINE_BYTES_MAX: u64 = 16 << 10;
 
 /// Arguments.
 #[derive(ClapArgs)]
 pub struct Args {
-    /// JSON lines; `-`: standard input
+    /// File of JSON lines, or `-` for standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]
@@ -35,7 +35,7 @@ struct Line {
     name: String,
     #[serde(default)]
     password_phc: String,
-    /// With `subject`: also signs in with this issuer's tokens.
+    /// Together with `subject`, lets the user also sign in with this issuer's tokens.
     #[serde(default)]
     issuer: String,
     #[serde(default)]
@@ -56,7 +56,7 @@ impl Row for Account {
     }
 }
 
-/// Runs it.
+/// Runs the command.
 pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let mut input = open(&args.file)?;
     let (connection, _) = connect(&args.admin, globals).await?;
@@ -108,7 +108,7 @@ fn open(file: &Path) -> anyhow::Result<Box<dyn BufRead>> {
     Ok(Box::new(BufReader::new(opened)))
 }
 
-/// As many accounts as go into a request; empty: the end. Empty lines are skipped.
+/// Reads the accounts for one request, skipping blank lines. Returns an empty batch at the end of input.
 fn read_batch(input: &mut impl BufRead, line_number: &mut u64) -> anyhow::Result<Vec<ImportUser>> {
     let mut batch = Vec::new();
     let mut line = String::new();

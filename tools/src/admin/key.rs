@@ -1,4 +1,4 @@
-//! The admin key, as commands are told where it is.
+//! Command-line options that locate the admin key.
 
 use std::path::PathBuf;
 
@@ -6,24 +6,24 @@ use clap::Args;
 
 use crate::exit::Failure;
 
-/// Where the admin key is.
+/// Location of the admin key.
 #[derive(Args, Clone, Debug, Default)]
 pub struct AdminArgs {
-    /// Data directory of the server, for its admin key
+    /// Server data directory that contains the admin key
     #[arg(long, value_name = "D", env = "SKEIN_DATA_DIR")]
     pub data_dir: Option<PathBuf>,
-    /// The admin key itself
+    /// Admin key file
     #[arg(long, value_name = "FILE", conflicts_with = "data_dir")]
     pub admin_key: Option<PathBuf>,
 }
 
 impl AdminArgs {
-    /// Whether either was said.
+    /// Whether either option was given.
     pub fn is_given(&self) -> bool {
         self.data_dir.is_some() || self.admin_key.is_some()
     }
 
-    /// The key's file.
+    /// Returns the path of the key file.
     pub fn key_file(&self) -> Result<PathBuf, Failure> {
         match (&self.admin_key, &self.data_dir) {
             (Some(file), _) => Ok(file.clone()),

@@ -34,7 +34,7 @@ pub struct UserArgs {
 
 #[derive(Subcommand)]
 enum UserCommand {
-    /// Create accounts from JSON lines; those that exist stay as they are
+    /// Create accounts from JSON lines; existing accounts are kept
     #[command(after_help = "Examples:\n  \
         skein user import users.jsonl --data-dir ./skein-data\n  \
         echo '{\"name\": \"erin\"}' | skein user import - --admin-key admin.pem --server 10.0.0.5:7400 -o json\n\n\
@@ -42,7 +42,9 @@ enum UserCommand {
         the account has no password and signs in with minted tokens. With \"issuer\" and \"subject\" its user\n\
         also signs in with that issuer's tokens, be the account new or not.")]
     Import(import::Args),
-    /// Erase all messages of a user: from every reader at once, then from every file
+    /// Erase all of a user's messages
+    ///
+    /// The messages are hidden from readers at once, and then removed from every file.
     #[command(after_help = "Examples:\n  \
         skein user erase alice --data-dir ./skein-data\n  \
         skein user erase alice --no-wait --admin-key admin.pem --server 10.0.0.5:7400\n  \
@@ -62,17 +64,17 @@ pub struct ConversationArgs {
 
 #[derive(Subcommand)]
 enum ConversationCommand {
-    /// Remove the records of a conversation before one, for everybody and for ever
+    /// Permanently remove a conversation's oldest records for everyone
     #[command(after_help = "Examples:\n  \
         skein conversation trim 80000000000000000000000000000007 --before 100 --data-dir ./skein-data -o json")]
     Trim(conversation::TrimArgs),
-    /// Say how long a conversation keeps its records
+    /// Set how long a conversation keeps its records
     #[command(after_help = "Examples:\n  \
         skein conversation retain 80000000000000000000000000000007 --days 30 --data-dir ./skein-data\n  \
         skein conversation retain 80000000000000000000000000000007 --count 10000 --admin-key admin.pem\n  \
         skein conversation retain 80000000000000000000000000000007 --off --data-dir ./skein-data")]
     Retain(conversation::RetainArgs),
-    /// Trim now what conversations need not keep
+    /// Trim all records that are past their retention now
     #[command(after_help = "Examples:\n  skein conversation sweep --data-dir ./skein-data\n  \
         skein conversation sweep --force --data-dir ./skein-data -o json")]
     Sweep(conversation::SweepArgs),
@@ -88,7 +90,7 @@ pub struct TokenArgs {
 
 #[derive(Subcommand)]
 enum TokenCommand {
-    /// Print an access token of a user, and nothing else
+    /// Print an access token for a user, and nothing else
     #[command(after_help = "Examples:\n  \
         skein token mint alice --data-dir ./skein-data\n  \
         SKEIN_TOKEN=$(skein token mint alice --data-dir ./skein-data) skein tail --once")]
@@ -111,7 +113,7 @@ enum ShardCommand {
     #[command(after_help = "Examples:\n  skein shard list --data-dir ./skein-data\n  \
         skein shard list --admin-key admin.pem --server 10.0.0.5:7400 -o json")]
     List(shard::ListArgs),
-    /// Seal shards: returns when all they held is in durable segments
+    /// Seal shards and wait until their data is in durable segments
     #[command(after_help = "Examples:\n  skein shard seal --all --data-dir ./skein-data\n  \
         skein shard seal --shard 0 --shard 3 --admin-key admin.pem -o json")]
     Seal(shard::SealArgs),
@@ -158,12 +160,12 @@ pub fn run_shard(args: ShardArgs, globals: &Globals) -> Outcome {
     }
 }
 
-/// Connects as administrator; also says where to.
+/// Connects as the administrator. Also returns the server address.
 pub async fn connect(admin: &AdminArgs, globals: &Globals) -> Result<(Connection, String), Failure> {
     connect_with(admin, globals, connect_options(globals, None)?).await
 }
 
-/// The same, with more patience.
+/// Like `connect`, with custom options such as a longer timeout.
 pub async fn connect_with(
     admin: &AdminArgs,
     globals: &Globals,
@@ -181,7 +183,7 @@ pub async fn connect_with(
     Ok((connection, server))
 }
 
-/// Where the node of a data directory listens, as its lock file says.
+/// Reads a node's listen address from the lock file in its data directory.
 fn listening(data_dir: &Path) -> Option<String> {
     let text = std::fs::read_to_string(data_dir.join("skein.lock")).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("listen"))?;
@@ -195,7 +197,7 @@ fn listening(data_dir: &Path) -> Option<String> {
     Some(std::net::SocketAddr::new(ip, addr.port()).to_string())
 }
 
-/// A day, unless told otherwise.
+/// Default lifetime of a minted token.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `skein shard`: what a node's shards hold, and sealing them.
+//! `skein shard`: lists and seals a node's shards.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::user::connect_options;
 /// Arguments of `list`.
 #[derive(Args)]
 pub struct ListArgs {
-    /// A digest of each shard's state: walks every row, and messages wait meanwhile
+    /// Include a digest of each shard's state; scans every row, which delays messages
     #[arg(long)]
     digest: bool,
     #[command(flatten)]
@@ -25,13 +25,13 @@ pub struct ListArgs {
 /// Arguments of `seal`.
 #[derive(Args)]
 pub struct SealArgs {
-    /// Which; may be repeated
+    /// Shard to seal; may be repeated
     #[arg(long = "shard", value_name = "N", required_unless_present = "all", conflicts_with = "all")]
     shards: Vec<u16>,
-    /// All of them
+    /// Seal all shards
     #[arg(long)]
     all: bool,
-    /// How long to wait for the segments
+    /// Maximum time to wait for the segments
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = humantime::parse_duration)]
     timeout: Duration,
     #[command(flatten)]
@@ -103,7 +103,7 @@ pub async fn list(args: ListArgs, globals: &Globals, printer: &mut Printer) -> R
     printer.list(&shards.into_iter().map(row).collect::<Vec<_>>())
 }
 
-/// Seals shards and says what lies in their segments.
+/// Seals shards and prints a summary of their segments.
 pub async fn seal(args: SealArgs, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let options = Options { request_timeout: args.timeout, ..connect_options(globals, None)? };
     let (connection, _) = connect_with(&args.admin, globals, options).await?;

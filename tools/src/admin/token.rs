@@ -1,4 +1,4 @@
-//! `skein token mint`: an access token without a password.
+//! `skein token mint`: issues an access token without a password.
 
 use std::time::Duration;
 
@@ -13,17 +13,17 @@ use crate::user::now_ms;
 /// Arguments.
 #[derive(ClapArgs)]
 pub struct Args {
-    /// Whose
+    /// The user's name
     #[arg(value_name = "NAME")]
     name: String,
-    /// How long it is good: at least 1s, at most the node's auth.refresh_token_lifetime [default: 24h]
+    /// Token lifetime: at least 1s, at most the node's auth.refresh_token_lifetime [default: 24h]
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     lifetime: Option<Duration>,
     #[command(flatten)]
     admin: AdminArgs,
 }
 
-/// What two clocks may differ by, and whole seconds cut off, before a lifetime counts as another.
+/// Allowance for clock skew and truncation to whole seconds, when checking whether the server shortened the lifetime.
 const CLOCK_DIFFERENCE_MS: u64 = 120_000;
 
 fn lifetime(text: &str) -> Result<Duration, String> {
@@ -31,7 +31,7 @@ fn lifetime(text: &str) -> Result<Duration, String> {
     if time < Duration::from_secs(1) { Err("at least 1s".into()) } else { Ok(time) }
 }
 
-/// Runs it.
+/// Runs the command.
 pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, _) = connect(&args.admin, globals).await?;
     let asked = args.lifetime.unwrap_or(TOKEN_LIFETIME);

@@ -1,4 +1,4 @@
-//! `skein webhook`: other servers that are told what happens here.
+//! `skein webhook`: manages the webhooks that send events to other servers.
 
 use std::io::Read;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -25,42 +25,42 @@ pub struct WebhookArgs {
 
 #[derive(Subcommand)]
 enum Command {
-    /// List webhooks, and how far each is
+    /// List webhooks and their delivery positions
     List(AdminArgs),
-    /// Make a webhook, or change it; a new one is told what happens from now on
+    /// Create or update a webhook; a new one receives events from now on
     Set(SetArgs),
-    /// Take a webhook away
+    /// Remove a webhook
     Remove {
-        /// Which
+        /// Name of the webhook
         name: String,
         #[command(flatten)]
         admin: AdminArgs,
     },
-    /// Tell a webhook everything anew from a position on
+    /// Resend a webhook's events from a position or time
     Replay(ReplayArgs),
 }
 
-/// What can be told.
+/// Event categories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Wanted {
-    /// Messages that are stored or taken back
+    /// Stored and recalled messages
     Messages,
-    /// Changes of groups
+    /// Group changes
     Groups,
-    /// Who comes and goes
+    /// Users coming online and going offline
     Presence,
 }
 
 #[derive(Args)]
 struct SetArgs {
-    /// What it is called
+    /// Name of the webhook
     name: String,
-    /// Where it is
+    /// URL that receives the events
     url: String,
-    /// What it is told
+    /// Event categories to send
     #[arg(long, value_enum, value_delimiter = ',', default_values = ["messages", "groups", "presence"])]
     events: Vec<Wanted>,
-    /// Read the secret that signs what it is told from standard input
+    /// Read the signing secret from standard input
     #[arg(long)]
     secret_stdin: bool,
     #[command(flatten)]
@@ -69,7 +69,7 @@ struct SetArgs {
 
 #[derive(Args)]
 struct ReplayArgs {
-    /// Which
+    /// Name of the webhook
     name: String,
     #[command(flatten)]
     from: ReplayFrom,
@@ -77,19 +77,19 @@ struct ReplayArgs {
     admin: AdminArgs,
 }
 
-/// From where on a webhook is told everything anew.
+/// Starting point of a webhook replay.
 #[derive(Args, Debug)]
 pub struct ReplayFrom {
-    /// From this position on, as an event says it; only of that one's shard
+    /// Replay from this position, as given in an event; affects only that shard
     #[arg(long, value_name = "SHARD-ENTRY", required_unless_present = "since", conflicts_with = "since")]
     from: Option<String>,
-    /// Since so long ago
+    /// Replay from this long ago
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     since: Option<Duration>,
 }
 
 impl ReplayFrom {
-    /// A position or a time; the other one is none.
+    /// Returns the position and the time. The one that was not given is empty or zero.
     pub fn place(self) -> (String, TimeMs) {
         (self.from.unwrap_or_default(), self.since.map_or(TimeMs(0), ago))
     }
@@ -111,7 +111,7 @@ impl Row for WebhookRow {
     }
 }
 
-/// Runs it.
+/// Runs the command.
 pub async fn run(args: WebhookArgs, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let webhooks = match args.command {
         Command::List(admin) => connect(&admin, globals).await?.0.webhooks().await?,
@@ -135,7 +135,7 @@ async fn set(args: SetArgs, globals: &Globals) -> Result<Vec<Webhook>, Failure> 
     Ok(connect(&args.admin, globals).await?.0.set_webhook(&args.name, &args.url, &secret, wants).await?)
 }
 
-/// What signs what a webhook is told, from standard input if it comes there; empty: none is given.
+/// Reads the webhook signing secret from standard input if `comes` is set. An empty string means no secret was given.
 pub fn piped_secret(comes: bool) -> Result<String, Failure> {
     let mut secret = String::new();
     if comes {
@@ -144,7 +144,7 @@ pub fn piped_secret(comes: bool) -> Result<String, Failure> {
     Ok(secret.trim().to_owned())
 }
 
-/// So long before now.
+/// Returns the current time minus `time`.
 fn ago(time: Duration) -> TimeMs {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     TimeMs(now.saturating_sub(time).as_millis() as u64)

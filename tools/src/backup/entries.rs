@@ -1,7 +1,8 @@
-//! Entries between two saves: fetched from a node that still has them, and read back, verified.
+//! Log entries between two backups: fetches them from a node that still has them, and reads them back with
+//! verification.
 //!
-//! What always holds: entries of a save are whole, or there are none; what a save lists is verified by its BLAKE3 before the first of it
-//! counts, and by the file's own checks while it is read.
+//! Invariants: a backup has either all of its entries or none. Each listed file is verified against its BLAKE3 hash
+//! before any of it is used, and by its own checksums while it is read.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -22,15 +23,15 @@ use crate::log::Progress;
 
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// What became of the entries between two saves.
+/// Outcome of fetching the entries between two backups.
 pub enum Between {
-    /// The save has them.
+    /// The backup includes them.
     Kept,
-    /// Nothing is to be had, and why: in words for people.
+    /// They are unavailable, with a human-readable reason.
     Missing(String),
 }
 
-/// Brings what followed `before` to where a save lists it, and lists it.
+/// Downloads the entries that follow `before` and lists them in `save`.
 pub fn fetch(remote: &Remote, store: &Store, before: &Save, save: &mut Save) -> anyhow::Result<Between> {
     store.remove_entries(save.save)?;
     save.since = Some(before.save);
@@ -49,7 +50,7 @@ pub fn fetch(remote: &Remote, store: &Store, before: &Save, save: &mut Save) -> 
     Ok(Between::Kept)
 }
 
-/// All shards'; what is missing is told in words.
+/// Fetches the entries of all shards. Returns a reason if some are unavailable.
 fn fetch_all(remote: &Remote, store: &Store, before: &Save, save: &mut Save) -> anyhow::Result<Option<String>> {
     if before.shards.len() != save.shards.len() {
         return Ok(Some(format!("save {} has other shards", before.save)));
@@ -64,13 +65,13 @@ fn fetch_all(remote: &Remote, store: &Store, before: &Save, save: &mut Save) -> 
     Ok(None)
 }
 
-/// How many entries there are between two saves, of all shards.
+/// Counts the entries between two backups, across all shards.
 fn count(before: &Save, save: &Save) -> u64 {
     let of = |(before, save): (&SavedShard, &SavedShard)| save.upto_index.saturating_sub(before.upto_index);
     before.shards.iter().zip(&save.shards).map(of).sum()
 }
 
-/// One shard's; what is missing is told in words.
+/// Fetches the entries of one shard. The inner error says why they are unavailable.
 fn fetch_shard(
     remote: &Remote,
     store: &Store,
@@ -97,7 +98,7 @@ fn fetch_shard(
     Ok(written.map(|entries| save.shards[place].entries = Some(entries)))
 }
 
-/// The file of a shard's entries, or why they are not to be had.
+/// Writes one shard's entries file. The inner error says why the entries are unavailable.
 fn write(
     remote: &Remote,
     head: EntriesHead,
@@ -128,21 +129,21 @@ fn write(
     Ok(Ok(SavedEntries { bytes, blake3: hasher.finalize().to_hex().to_string() }))
 }
 
-/// How many entries lead from a save through others to the last.
+/// Counts the entries between the first and the last of `saves`.
 pub fn count_along(saves: &[Save]) -> u64 {
     saves.windows(2).map(|pair| count(&pair[0], &pair[1])).sum()
 }
 
-/// The entries of one shard that lead from a save through others, the first of `saves`, to the last.
+/// One shard's entries from the first backup of a chain to the last.
 pub struct Trail {
     history: HistoryId,
-    /// Files, with the entries each has: after, up to.
+    /// Each file with its index range: exclusive start, inclusive end.
     files: Vec<(PathBuf, LogIndex, LogIndex)>,
     shard: ShardId,
 }
 
 impl Trail {
-    /// Of a shard, by its place in every save. Whether files are what is listed is [`verify`]'s to say.
+    /// Builds the trail of the shard at index `place` in every backup. The files are checked separately, by [`verify`].
     pub fn of(store: &Store, saves: &[Save], place: usize) -> anyhow::Result<Trail> {
         let shard = ShardId(saves[0].shards[place].shard);
         let mut files = Vec::new();
@@ -156,7 +157,7 @@ impl Trail {
         Ok(Trail { history: saves[0].history_id()?, files, shard })
     }
 
-    /// The entries, file after file.
+    /// Iterates over the entries of all files in order.
     pub fn entries<'a>(&'a self) -> EntryRun<'a, anyhow::Error> {
         let file = |(path, after, upto): &'a (PathBuf, LogIndex, LogIndex)| -> Box<dyn Iterator<Item = anyhow::Result<Entry>>> {
             let head = EntriesHead { shard: self.shard, history: self.history, after: *after, upto: *upto };
@@ -170,7 +171,7 @@ impl Trail {
     }
 }
 
-/// Whether all entries that a save lists are there and as listed; `deep`: to the last entry.
+/// Checks that every entries file of a backup exists and has its listed size. With `deep`, also verifies the contents.
 pub fn verify(store: &Store, before: Option<&Save>, save: &Save, deep: bool) -> anyhow::Result<()> {
     for (place, shard) in save.shards.iter().enumerate() {
         let Some(entries) = &shard.entries else { continue };

@@ -1,7 +1,8 @@
-//! Whose messages were erased, as all saves of a directory know it together: the list that outlives what it erased.
+//! Erasures recorded in any backup of a directory, so that a restore does not bring erased messages back.
 //!
-//! What always holds: an erasure that any save knows counts for every save, the older ones above all; it takes what was sent until it was
-//! asked for. Of the same history that is told by the entry, of another one by the log's time there.
+//! Invariant: an erasure recorded in any backup applies to every backup, especially older ones. It covers the messages
+//! sent before it was requested. That boundary is a log index within the same history, and a log time in any other
+//! history.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,18 +18,19 @@ use sequencer::state::ErasedRow;
 
 use super::store::{Save, Store};
 
-/// Notes are few and read once.
+/// A small cache suffices: removal notes are few and are read once.
 const CACHE_BYTES: u64 = 1 << 20;
 
-/// All erasures that saves know of.
+/// All erasures recorded in the backups.
 #[derive(Debug, Default)]
 pub struct KnownErasures {
-    /// Of each history and shard.
+    /// Erasures by history and shard.
     noted: BTreeMap<(HistoryId, ShardId), Erased>,
 }
 
 impl KnownErasures {
-    /// Reads the notes of all saves. One that cannot be read is an error: what was erased would come back.
+    /// Reads the removal notes of all backups. An unreadable backup is an error, because erased messages could
+    /// reappear.
     pub fn of(store: &Store) -> anyhow::Result<KnownErasures> {
         let mut known = KnownErasures::default();
         let mut seen = HashSet::new();
@@ -57,7 +59,7 @@ impl KnownErasures {
         Ok(())
     }
 
-    /// What is to be erased of a shard of a history.
+    /// Returns the erasures to apply to one shard of a history.
     pub fn of_shard(&self, history: HistoryId, set: &SegmentSet) -> anyhow::Result<Erased> {
         let manifest = set.manifest();
         let last = manifest.checkpoint().map_or(LogIndex(0), |checkpoint| checkpoint.seal.index);
@@ -72,7 +74,7 @@ impl KnownErasures {
         Ok(erased)
     }
 
-    /// Of each user until when messages are erased.
+    /// Returns, for each user, the time up to which their messages are erased.
     pub fn by_user(&self) -> BTreeMap<UserId, TimeMs> {
         self.asked(|_| true)
     }
@@ -89,7 +91,7 @@ impl KnownErasures {
     }
 }
 
-/// Of two erasures of one user both count.
+/// Merges an erasure with any other of the same user, so that both apply.
 fn take(erased: &mut Erased, user: UserId, one: ErasedRow) {
     let kept = erased.entry(user).or_insert(one);
     *kept = ErasedRow { upto: one.upto.max(kept.upto), asked: one.asked.max(kept.asked) };

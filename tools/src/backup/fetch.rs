@@ -17,21 +17,22 @@ use super::store::sync_dir;
 use crate::export::Remote;
 use crate::log::Progress;
 
-/// Asked for at a time.
+/// Bytes per download request.
 const PIECE_BYTES: usize = 512 << 10;
 
-/// What was brought.
+/// Statistics of a fetch.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Fetched {
-    /// Files that were not there.
+    /// Number of new files.
     pub files: u64,
-    /// Their bytes.
+    /// Total size of the new files.
     pub bytes: u64,
-    /// Files that were.
+    /// Number of files that were already present.
     pub kept: u64,
 }
 
-/// Brings all files of some shards to `root`; those of a data directory on the same file system become links if `link` names it.
+/// Fetches all segment files of `sets` into `root`. If `link` names a data directory on the same file system, makes
+/// hard links instead of copies.
 pub fn fetch(remote: &Remote, sets: &[Arc<SegmentSet>], root: &Path, link: Option<&Path>) -> anyhow::Result<Fetched> {
     let infos: Vec<&SegmentInfo> = sets.iter().flat_map(|set| set.manifest().segments()).collect();
     let progress = Progress::begin("saved", infos.iter().map(|info| info.file_bytes).sum());

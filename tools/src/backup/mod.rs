@@ -1,4 +1,6 @@
-//! `skein backup`: saves of a running node, what there is of them, and a new node's data directory made of one.
+//! `skein backup`: backs up a running node, lists backups and restores one into a new data directory.
+//!
+//! Commands, files and identifiers call a backup a "save".
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -37,18 +39,22 @@ pub struct Args {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Save what a running node holds at one moment of all its shards; files that were saved before stay
+    /// Back up a running node
+    ///
+    /// Takes a consistent snapshot of all shards. Files that earlier backups already hold are reused.
     #[command(after_help = "Examples:\n  skein backup save ./backups --data-dir ./skein-data\n  \
         skein backup save /mnt/backups --admin-key admin.pem --server 10.0.0.5:7400 -o json")]
     Save(SaveArgs),
-    /// Make a new node's data directory of a save
+    /// Restore a backup into a new data directory
     #[command(after_help = "Examples:\n  skein backup restore ./backups --data-dir ./restored\n  \
         skein backup restore ./backups --data-dir ./restored --at 2026-11-23T12:00:00Z\n\n\
         With --at every shard's log comes back up to its last entry that is not later; `skein backup status` tells from when\n\
         to when that can be. The directory must be empty or not there. The result is a single node, also from a cluster's backup. It has\n\
         a new history: clients discard what they received after the save. Keys are not saved: make new ones with `skein config init-keys`, or put the old ones there.")]
     Restore(restore::Args),
-    /// List saves, and which points in time they can be brought to; with --deep every byte of them is verified
+    /// List backups and the points in time they can restore
+    ///
+    /// With --deep, also verifies every byte.
     #[command(
         after_help = "Examples:\n  skein backup status ./backups\n  skein backup status ./backups --deep -o json"
     )]
@@ -58,13 +64,15 @@ enum Command {
 /// Arguments of `save`.
 #[derive(ClapArgs)]
 struct SaveArgs {
-    /// Where backups lie
+    /// Backup directory
     #[arg(value_name = "PATH")]
     path: PathBuf,
-    /// Hard links instead of copies, where PATH and --data-dir are on one file system: no room is taken, and no disk outlived
+    /// Make hard links instead of copies if PATH and --data-dir share a file system
+    ///
+    /// This takes no extra space, but does not protect against losing the disk.
     #[arg(long, requires = "data_dir")]
     link: bool,
-    /// How long to wait for the segments of the cut
+    /// Maximum time to wait for the snapshot's segments
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = humantime::parse_duration)]
     timeout: Duration,
     #[command(flatten)]
@@ -74,7 +82,7 @@ struct SaveArgs {
 /// Arguments of `status`.
 #[derive(ClapArgs)]
 struct StatusArgs {
-    /// Where backups lie
+    /// Backup directory
     #[arg(value_name = "PATH")]
     path: PathBuf,
     /// Verify every byte
@@ -82,30 +90,30 @@ struct StatusArgs {
     deep: bool,
 }
 
-/// Whether a save keeps what the log holds between the save before and itself.
+/// Whether a backup includes the log entries since the previous backup, for point-in-time restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Points {
-    /// As far as the node still has it.
+    /// Include them if the node still has them.
     Between,
-    /// Nobody asks for points of time.
+    /// Point-in-time restore is not needed.
     None,
 }
 
-/// A save that was made.
+/// A completed backup.
 pub struct Saved {
-    /// What it lists.
+    /// Its metadata.
     pub save: Save,
-    /// What was not there before.
+    /// The files that it added.
     pub fetched: Fetched,
-    /// The points in time that it adds.
+    /// The range of restore points that it adds.
     points: Option<points::Range>,
-    /// Why it adds none, although there is a save before it.
+    /// Why it adds no restore points even though an earlier backup exists.
     no_points: Option<String>,
     /// Keeps other saves out of the directory.
     _lock: std::fs::File,
 }
 
-/// A save, for people.
+/// Output row for one backup.
 #[derive(Serialize)]
 pub struct SaveRow {
     save: u64,
@@ -115,12 +123,12 @@ pub struct SaveRow {
     records: u64,
     files: u64,
     bytes: u64,
-    /// Files that no older save has, and their bytes.
+    /// Number and size of the files that no older backup has.
     new_files: u64,
     new_bytes: u64,
-    /// Any moment from this one ...
+    /// First restore point that this backup adds.
     points_from_ms: Option<u64>,
-    /// ... to this one can be restored because of it.
+    /// Last restore point that this backup adds.
     points_to_ms: Option<u64>,
     state: String,
 }
@@ -151,7 +159,7 @@ impl Row for SaveRow {
     }
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: Args, globals: &Globals) -> Outcome {
     let mut printer = Printer::new(globals);
     match args.command {
@@ -168,7 +176,7 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
     }
 }
 
-/// Cuts a running node and saves it beside the saves there are.
+/// Takes a consistent snapshot of a running node and adds it to the store.
 pub fn save(
     store: &Store,
     admin: &AdminArgs,
@@ -187,7 +195,7 @@ pub fn save(
     let made = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
     let mut save = Save::new(number, made, remote.exported().history, remote.exported().dev, &sets);
     let before = saves.last().filter(|before| points == Points::Between && before.history == save.history);
-    // Before segments: those stay for the export, but the journal goes on letting go of entries.
+    // Fetch entries first: the export pins the segments, but the journal keeps releasing entries.
     let between = before.map(|before| entries::fetch(&remote, store, before, &mut save)).transpose()?;
     let fetched = fetch::fetch(&remote, &sets, store.root(), link.as_deref())?;
     store.put(&save)?;
@@ -199,7 +207,7 @@ pub fn save(
     Ok(Saved { save, fetched, points: points::added(&saves), no_points, _lock: lock })
 }
 
-/// What a save holds.
+/// Builds the output row for a backup.
 pub fn row(save: &Save, new: Fetched, points: Option<points::Range>, state: &str) -> Result<SaveRow, Failure> {
     let manifests = save.shards.iter().map(store::SavedShard::manifest).collect::<anyhow::Result<Vec<_>>>()?;
     let infos = || manifests.iter().flat_map(|manifest| manifest.segments());
@@ -249,7 +257,7 @@ fn status(args: &StatusArgs, printer: &mut Printer) -> Outcome {
     }
 }
 
-/// Whether a save can be restored: every file is there, and is what is listed; `deep`: to the last byte.
+/// Checks that a backup can be restored: every file exists and matches its listing. With `deep`, verifies every byte.
 fn check(store: &Store, before: Option<&Save>, save: &Save, deep: bool) -> anyhow::Result<()> {
     let sets = store.sets(save)?;
     entries::verify(store, before, save, deep)?;
@@ -263,7 +271,7 @@ fn check(store: &Store, before: Option<&Save>, save: &Save, deep: bool) -> anyho
     Ok(())
 }
 
-/// The save that is asked for: the newest, or one by its number.
+/// Selects the backup with the given number, or else the newest.
 pub fn choose(store: &Store, number: Option<u64>) -> anyhow::Result<Save> {
     let saves = store.saves()?;
     let is_wanted = |save: &&Save| number.is_none_or(|number| save.save == number);
@@ -278,14 +286,14 @@ pub fn choose(store: &Store, number: Option<u64>) -> anyhow::Result<Save> {
         .with_context(|| store.root().display().to_string())
 }
 
-/// The save to begin with, and those whose entries lead from it to a moment.
+/// Returns the base backup, followed by the backups whose entries lead from it to `at`.
 fn lead_to(store: &Store, at: TimeMs) -> anyhow::Result<Vec<Save>> {
     let saves = store.saves()?;
     let found = points::lead_to(&saves, at).map(<[Save]>::to_vec);
     found.ok_or_else(|| out_of_reach(&saves, at)).with_context(|| store.root().display().to_string())
 }
 
-/// What can be restored instead.
+/// Builds an error that names the nearest points that can be restored.
 fn out_of_reach(saves: &[Save], at: TimeMs) -> anyhow::Error {
     let said = crate::user::log_time;
     let points = points::ranges(saves).into_iter().flat_map(|range| [range.from, range.to]);

@@ -1,33 +1,34 @@
-//! Which points in time saves can be brought to, and which saves a point needs. Pure.
+//! Computes which points in time can be restored, and which backups each needs. No I/O.
 //!
 //! ```text
 //!   save 1 ----entries---- save 2 ----entries---- save 3        save 4 ----entries---- save 5
 //!   |=======================================================|   |==========================|
 //! ```
 //!
-//! What always holds: within a range every moment can be restored exactly: each shard's log up to the last entry that is not later. A range
-//! begins with the log time of a save, before which some shard may lack what another has, and ends a millisecond before the log time that
-//! the slowest shard of its last save has reached: later entries of that very millisecond may not be in it.
+//! Invariant: every time within a range can be restored exactly, that is, each shard's log up to its last entry at or
+//! before that time. A range starts at the log time of a backup, because before it one shard may lack what another has.
+//! It ends one millisecond before the log time of the slowest shard in its last backup, because later entries of that
+//! same millisecond may be missing.
 
 use logstore::id::TimeMs;
 
 use super::store::Save;
 
-/// Points without a gap, both ends included.
+/// A contiguous, inclusive range of restore points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Range {
-    /// The first one.
+    /// The first point.
     pub from: TimeMs,
-    /// The last one.
+    /// The last point.
     pub to: TimeMs,
 }
 
-/// Saves that follow each other: each but the first has the entries since the one before.
+/// Splits backups into chains, in which each backup but the first has the entries since its predecessor.
 fn chains(saves: &[Save]) -> Vec<&[Save]> {
     saves.chunk_by(follows).collect()
 }
 
-/// Whether a save has what came between another one and itself.
+/// Whether `save` has all entries between `before` and itself.
 pub fn follows(before: &Save, save: &Save) -> bool {
     let ids = |save: &Save| save.shards.iter().map(|shard| shard.shard).collect::<Vec<_>>();
     let goes_on = || {
@@ -39,7 +40,8 @@ pub fn follows(before: &Save, save: &Save) -> bool {
     save.since == Some(before.save) && save.history == before.history && ids(before) == ids(save) && goes_on()
 }
 
-/// What can be reached because a save has entries, given the saves up to it: where that of the save before ends, or that save itself, to its own end.
+/// Returns the range that the entries of the last of `saves` add. It starts where the previous backup's range ends, or
+/// at that backup if it has no range.
 pub fn added(saves: &[Save]) -> Option<Range> {
     let chain = chains(saves).pop().filter(|chain| chain.len() > 1)?;
     let (save, before) = (chain.last()?, &chain[..chain.len() - 1]);
@@ -47,15 +49,16 @@ pub fn added(saves: &[Save]) -> Option<Range> {
     range(from, end_of(save))
 }
 
-/// All ranges of points, by their saves.
+/// Returns the range of each chain of backups.
 pub fn ranges(saves: &[Save]) -> Vec<Range> {
     chains(saves).into_iter().filter_map(range_of).collect()
 }
 
-/// The save to begin with and those whose entries lead to a point; `None` if it cannot be reached exactly.
+/// Returns the base backup and those whose entries lead to `at`, or `None` if `at` cannot be restored exactly.
 pub fn lead_to(saves: &[Save], at: TimeMs) -> Option<&[Save]> {
     let is_inside = |range: Range| range.from <= at && at <= range.to;
-    // Of two that hold a point the later one counts: after a restore of the same directory a clock may have been behind.
+    // If two chains contain the point, use the later one: a clock may have been behind after a restore from this
+    // directory.
     let chain = chains(saves).into_iter().rev().find(|chain| range_of(chain).is_some_and(is_inside))?;
     let base = chain.iter().rposition(|save| save.log_time_ms() <= at.0)?;
     let last = chain[base..].iter().position(|save| save.common_log_time_ms() > at.0)?;

@@ -42,35 +42,36 @@ const NODE: NodeId = NodeId(1);
 /// Arguments.
 #[derive(ClapArgs)]
 pub struct Args {
-    /// Where backups lie
+    /// Backup directory
     #[arg(value_name = "PATH")]
     path: PathBuf,
-    /// The data directory to make
+    /// Data directory to create
     #[arg(long, value_name = "D")]
     data_dir: PathBuf,
-    /// This save [default: the newest]
+    /// Number of the backup to restore [default: the newest]
     #[arg(long, value_name = "N", conflicts_with = "at")]
     save: Option<u64>,
-    /// This moment of the log's time, RFC 3339: everything up to it, and nothing later
+    /// Restore everything up to this log time (RFC 3339), and nothing later
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_rfc3339_weak)]
     at: Option<SystemTime>,
 }
 
-/// What was restored.
+/// Summary of a restore.
 #[derive(Serialize)]
 struct Summary {
     data_dir: String,
-    /// The save, or the one that a moment was reached from.
+    /// The restored backup, or the base of a point-in-time restore.
     save: u64,
-    /// Of the last entry.
+    /// Log time of the last entry.
     log_time_ms: u64,
     history: String,
     restored_from: String,
     shards: usize,
     records: u64,
-    /// How many users' messages were erased, as any save knows: what there was of them is left out.
+    /// Number of users with an erasure in any backup. Their erased messages are left out.
     users_erased: usize,
-    /// Shards that end before the moment that was asked for, because clocks that were set back left no other causal cut.
+    /// Number of shards that end before the requested time, because clocks were set back and no other cut was causally
+    /// consistent.
     shards_cut_lower: usize,
 }
 
@@ -102,7 +103,7 @@ impl Row for Summary {
     }
 }
 
-/// The shards of a directory in the making.
+/// The shards restored so far.
 #[derive(Default)]
 pub(super) struct LaidOut {
     pub(super) planted: Vec<Planted>,
@@ -111,14 +112,14 @@ pub(super) struct LaidOut {
     pub(super) cut_lower: usize,
 }
 
-/// Where a directory is being made.
+/// The data directory being created.
 pub(super) struct Place<'a> {
-    /// Its files as a disk.
+    /// The directory as a `Disk`.
     pub(super) disk: &'a Arc<dyn Disk>,
     pub(super) path: &'a Path,
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: Args, printer: &mut Printer) -> Outcome {
     let at = args.at.map(|at| at.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64));
     let store = Store::at(&args.path);
@@ -146,7 +147,7 @@ pub fn run(args: Args, printer: &mut Printer) -> Outcome {
     })
 }
 
-/// Makes a data directory of what `lay_out` lays there; states its history.
+/// Creates a data directory, which `lay_out` fills. Returns its history id and what was restored.
 fn make(
     save: &Save,
     data_dir: &Path,
@@ -183,7 +184,7 @@ fn repair_cut(disk: &Arc<dyn Disk>, planted: &mut [Planted]) -> anyhow::Result<(
     Ok(())
 }
 
-/// Lays out the shards of a save, each without what is to be erased of it.
+/// Restores the shards of a backup, leaving out erased messages.
 fn lay_out(
     store: &Store,
     save: &Save,
@@ -201,14 +202,14 @@ fn lay_out(
     Ok(laid_out)
 }
 
-/// By the bytes of all segments.
+/// Starts a progress report over the bytes of all segments.
 pub(super) fn progress_of(sets: &[Arc<SegmentSet>]) -> Progress {
     let bytes = sets.iter().flat_map(|set| set.manifest().segments()).map(|info| info.file_bytes).sum();
     Progress::begin("restored", bytes)
 }
 
 impl LaidOut {
-    /// Notes a shard that is there: its manifest is stored, and all it lists verifies.
+    /// Records a restored shard, stores its manifest and verifies every segment in it.
     pub(super) fn add(&mut self, manifest: &Manifest, place: &Place<'_>) -> anyhow::Result<()> {
         let shard = manifest.shard();
         let checkpoint = manifest.checkpoint().with_context(|| format!("shard {shard} has nothing in the save"))?;
@@ -219,7 +220,7 @@ impl LaidOut {
     }
 }
 
-/// Brings a shard's segments, copied or written once more; states which they are.
+/// Copies a shard's segments, rewriting those with erased messages. Returns the resulting manifest.
 pub(super) fn bring(
     set: &SegmentSet,
     erased: &Erased,
@@ -234,7 +235,7 @@ pub(super) fn bring(
         }
         progress.add(info.file_bytes);
     }
-    // Of a state store there is none yet.
+    // There is no state store yet.
     let mut manifest = set.manifest().absorbed(logstore::id::SegmentOrdinal(0))?;
     for info in rewritten {
         manifest = manifest.merged(info)?;

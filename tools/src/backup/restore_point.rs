@@ -1,11 +1,11 @@
-//! A restore to a moment between saves: the save before it, and the entries that followed, replayed.
+//! Point-in-time restore: restores the preceding backup and replays the entries that followed it.
 //!
 //! ```text
 //! segments of the save --> entries up to the moment applied, sealed --> bodies of erased messages left out
 //! ```
 //!
-//! What always holds: every file of entries is verified whole before anything is made. What was erased later is in the directory while entries
-//! are replayed, as it is in the backups beside it, and in no file of it any more when this is over.
+//! Invariants: every entries file is fully verified before anything is created. Messages that were erased later exist
+//! in the directory during replay, as they do in the backups, but are in none of its files afterwards.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,18 +23,19 @@ use super::restore::{LaidOut, Place, bring, progress_of};
 use super::store::{Save, Store};
 use crate::log::Progress;
 
-/// Scans go past it.
+/// Block cache size. Scans bypass the cache.
 const CACHE_BYTES: u64 = 8 << 20;
 
-/// A moment that can be reached.
+/// A point in time that can be restored.
 pub(super) struct Moment {
     at: TimeMs,
-    /// The save to begin with, and those that have the entries.
+    /// The base backup, followed by those with the entries to replay.
     saves: Vec<Save>,
 }
 
 impl Moment {
-    /// Looks for the saves that lead there, and verifies their entries. What cannot be reached is refused with what can.
+    /// Finds the backups that lead to `at` and verifies their entries. If `at` cannot be restored, the error names the
+    /// nearest points that can.
     pub(super) fn of(store: &Store, at: TimeMs) -> anyhow::Result<Moment> {
         let saves = super::lead_to(store, at)?;
         for save in &saves[1..] {
@@ -43,7 +44,7 @@ impl Moment {
         Ok(Moment { at, saves })
     }
 
-    /// The save to begin with.
+    /// Returns the base backup.
     pub(super) fn base(&self) -> &Save {
         &self.saves[0]
     }
@@ -54,7 +55,7 @@ impl Moment {
     }
 }
 
-/// Lays out the shards of the base and brings them to the moment.
+/// Restores the shards of the base backup and replays them up to `moment`.
 pub(super) fn lay_out(
     store: &Store,
     moment: &Moment,
@@ -66,7 +67,7 @@ pub(super) fn lay_out(
     let bring = |set: &Arc<SegmentSet>| bring(set, &Erased::new(), store.root(), place, &progress);
     let bases = sets.iter().map(bring).collect::<anyhow::Result<Vec<Manifest>>>()?;
     let trails = moment.trails(store)?;
-    // They are read once for where each shard ends, and once to be applied.
+    // Entries are read twice: to find where each shard ends, and to apply them.
     let replayed = Progress::begin("replayed", 2 * entries::count_along(&moment.saves));
     let entries = |shard| -> anyhow::Result<EntryRun<'_, anyhow::Error>> {
         let entries = trails.get(&shard).context("every shard has a trail")?.entries();
@@ -80,13 +81,13 @@ pub(super) fn lay_out(
         laid_out.add(&without_erased(planted.shard, moment, known, place)?, place)?;
     }
     for shard in laid_out.planted.iter().map(|planted| planted.shard) {
-        // What was written once more is there under its old identity, too.
+        // Rewritten segments still exist under their old identity.
         SegmentSet::open(place.disk, shard, &Arc::new(BlockCache::new(CACHE_BYTES)))?.remove_leftovers()?;
     }
     Ok(laid_out)
 }
 
-/// Writes what holds bodies of erased messages once more.
+/// Rewrites the segments that contain bodies of erased messages.
 fn without_erased(
     shard: ShardId,
     moment: &Moment,

@@ -1,15 +1,16 @@
-//! A directory of backups: segment files by identity, which saves share, and one small file a save.
+//! Backup directory: segment files, named by identity and shared between backups, and one small file per backup.
 //!
 //! ```text
 //! PATH/segments/00003/0000000001-0000000016.L1.3f2a9c0b11d4e587.segment     as in a data directory
-//! PATH/saves/0000000002.save                                               which of them a save is, and up to where
-//! PATH/entries/0000000002/00003.entries                                    what shard 3 logged between the save before and that one
+//! PATH/saves/0000000002.save                                               a backup's segments and last indexes
+//! PATH/entries/0000000002/00003.entries                                    shard 3's entries since the previous backup
 //!
-//! save:  a line of JSON, and "blake3 " with the 64 hex digits of that line's BLAKE3, its end included
+//! save:  a line of JSON, then "blake3 " and the 64 hex digits of that line's BLAKE3, newline included
 //! ```
 //!
-//! What always holds: a save has its name only once every file it lists is there, verified and synced; a file that has its name is
-//! never written again. So what an interrupted save leaves harms no other; entries of a save that is not there are nobody's.
+//! Invariants: a backup file gets its final name only once every file it lists is present, verified and synced. A file
+//! with its final name is never written again. An interrupted backup therefore cannot harm another, and the entries it
+//! leaves behind are unreferenced.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
@@ -28,15 +29,15 @@ use serde::{Deserialize, Serialize};
 
 /// The newest version this code reads.
 const FORMAT: u32 = format_at(Level::NEWEST);
-/// Far more than shards and merges make of it.
+/// Size limit for a backup file; far above what any number of shards and segments needs.
 const SAVE_BYTES_MAX: u64 = 256 << 20;
-/// Scans go past it.
+/// Block cache size. Scans bypass the cache.
 const CACHE_BYTES: u64 = 8 << 20;
-/// Saves lie there.
+/// Subdirectory for backup files.
 const SAVES: &str = "saves";
-/// Entries lie there.
+/// Subdirectory for entries files.
 const ENTRIES: &str = "entries";
-/// What a save's name ends in.
+/// Suffix of a backup file.
 const ENDING: &str = ".save";
 
 /// A directory of backups.
@@ -44,56 +45,56 @@ pub struct Store {
     root: PathBuf,
 }
 
-/// A save, as its file says.
+/// The contents of a backup file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Save {
     /// The format of the highest level among its shards.
     backup: u32,
-    /// Its number among those here, from 1.
+    /// Its number within the directory, starting at 1.
     pub save: u64,
-    /// When it was made, for people.
+    /// Human-readable creation time.
     pub made: String,
-    /// The history it is of, 32 hex digits.
+    /// History id, as 32 hex digits.
     pub history: String,
-    /// Whether `--dev` made the node.
+    /// Whether the node was created with `--dev`.
     pub dev: bool,
-    /// The save of the same history whose entries it has what followed of; `None`: it is a point of its own.
+    /// The earlier backup of the same history that this one's entries start from. `None` if it has no entries.
     #[serde(default)]
     pub since: Option<u64>,
-    /// Up to where each shard is in it.
+    /// The contents of each shard.
     pub shards: Vec<SavedShard>,
 }
 
-/// A shard of a save.
+/// One shard of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SavedShard {
     /// The shard.
     pub shard: u16,
-    /// Its last entry.
+    /// Index of its last entry.
     pub upto_index: u64,
-    /// The log time there.
+    /// Log time of that entry.
     pub log_time_ms: u64,
     /// Its manifest, base64.
     manifest: String,
-    /// What it logged since the save that this one says it goes on from, if anything.
+    /// Its entries since the backup named by `since`, if any.
     #[serde(default)]
     pub entries: Option<SavedEntries>,
 }
 
-/// A file of entries of a save.
+/// Size and hash of an entries file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SavedEntries {
-    /// Its length.
+    /// Length in bytes.
     pub bytes: u64,
-    /// BLAKE3 of it, 64 hex digits.
+    /// BLAKE3 hash, as 64 hex digits.
     pub blake3: String,
 }
 
 impl Store {
-    /// The directory, which need not be there yet.
+    /// Refers to a backup directory, which need not exist yet.
     pub fn at(root: &Path) -> Store {
         Store { root: root.to_owned() }
     }
@@ -103,7 +104,7 @@ impl Store {
         &self.root
     }
 
-    /// Makes it, if it is not there; one that holds something else is refused.
+    /// Creates the directory if needed. Refuses a non-empty directory that is not a backup directory.
     pub fn create(&self) -> anyhow::Result<()> {
         let saves = self.root.join(SAVES);
         if !saves.is_dir() && self.root.read_dir().is_ok_and(|mut names| names.next().is_some()) {
@@ -126,7 +127,7 @@ impl Store {
         }
     }
 
-    /// All saves, oldest first; each is whole, or an error that names it.
+    /// Loads all backups, oldest first. A corrupt backup file causes an error that names it.
     pub fn saves(&self) -> anyhow::Result<Vec<Save>> {
         let dir = self.root.join(SAVES);
         let entries = fs::read_dir(&dir).with_context(|| format!("{} holds no backups", self.root.display()))?;
@@ -139,7 +140,7 @@ impl Store {
         numbers.into_iter().map(|number| self.load(number)).collect()
     }
 
-    /// Puts a save beside the others, durably. Every file it lists is there and synced.
+    /// Adds a backup durably. Every file it lists must already be present and synced.
     pub fn put(&self, save: &Save) -> anyhow::Result<()> {
         let path = self.path_of(save.save);
         let draft = path.with_extension("tmp");
@@ -153,7 +154,8 @@ impl Store {
         sync_dir(&self.root.join(SAVES))
     }
 
-    /// Removes all saves but one, and the files that only they list. States how many files went.
+    /// Removes all backups except `kept`, and the files that only they list. Returns the number of segment files
+    /// removed.
     pub fn keep_only(&self, kept: &Save) -> anyhow::Result<usize> {
         for save in self.saves()?.into_iter().filter(|save| save.save != kept.save) {
             fs::remove_file(self.path_of(save.save))?;
@@ -174,24 +176,24 @@ impl Store {
         Ok(removed)
     }
 
-    /// The segments of all shards of a save, each verified to be the one that is listed.
+    /// Opens the segments of every shard of a backup, checking each against its listing.
     pub fn sets(&self, save: &Save) -> anyhow::Result<Vec<Arc<SegmentSet>>> {
         let (disk, cache) = (logstore::io::read_only(&self.root), Arc::new(BlockCache::new(CACHE_BYTES)));
         let open = |shard: &SavedShard| Ok(Arc::new(SegmentSet::of(&disk, shard.manifest()?, &cache)?));
         save.shards.iter().map(open).collect()
     }
 
-    /// Where the entries of a save lie.
+    /// Returns the directory of a backup's entries files.
     pub fn entries_dir(&self, save: u64) -> PathBuf {
         self.root.join(ENTRIES).join(format!("{save:010}"))
     }
 
-    /// Where the entries of one of its shards lie.
+    /// Returns the path of one shard's entries file.
     pub fn entries_path(&self, save: u64, shard: ShardId) -> PathBuf {
         self.entries_dir(save).join(format!("{:05}.entries", shard.0))
     }
 
-    /// Removes entries of a save that is not there.
+    /// Removes the entries of a backup that was not completed.
     pub fn remove_entries(&self, save: u64) -> anyhow::Result<()> {
         remove_dir(&self.entries_dir(save))
     }
@@ -228,14 +230,14 @@ const fn format_at(level: Level) -> u32 {
     level.0 as u32 + 1
 }
 
-/// What is read of a save before anything else.
+/// The format version, which is parsed before the rest of a backup file.
 #[derive(Deserialize)]
 struct Format {
     backup: u32,
 }
 
 impl Save {
-    /// Of the manifests of a cut.
+    /// Builds a backup from the manifests of a consistent snapshot.
     pub fn new(number: u64, made: String, history: HistoryId, dev: bool, sets: &[Arc<SegmentSet>]) -> Save {
         let shard = |set: &Arc<SegmentSet>| {
             let manifest = set.manifest();
@@ -263,7 +265,7 @@ impl Save {
         self.shards.iter().map(|shard| shard.log_time_ms).min().unwrap_or(0)
     }
 
-    /// The history it is of.
+    /// Parses the history id.
     pub fn history_id(&self) -> anyhow::Result<HistoryId> {
         let history = u128::from_str_radix(&self.history, 16);
         history.map(HistoryId).with_context(|| format!("{:?} is not a history", self.history))
@@ -280,7 +282,7 @@ impl Save {
 }
 
 impl SavedShard {
-    /// Which segments are its.
+    /// Decodes the shard's manifest.
     pub fn manifest(&self) -> anyhow::Result<Manifest> {
         let bytes = BASE64.decode(&self.manifest).with_context(|| format!("manifest of shard {}", self.shard))?;
         let shard = ShardId(self.shard);
@@ -304,7 +306,7 @@ fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
     fs::read(path)
 }
 
-/// Makes the names in a directory durable.
+/// Fsyncs a directory, making its file names durable.
 pub fn sync_dir(dir: &Path) -> anyhow::Result<()> {
     let synced = File::open(dir).and_then(|dir| dir.sync_all());
     synced.with_context(|| format!("cannot sync {}", dir.display()))

@@ -1,4 +1,4 @@
-//! Accounts and tokens for generators, by the admin key: no password is hashed.
+//! Creates accounts and tokens for load generators with the admin key, so that no password is hashed.
 
 use std::time::Duration;
 
@@ -8,21 +8,21 @@ use crate::admin::{AdminArgs, connect};
 use crate::exit::Failure;
 use crate::output::Globals;
 
-/// Names in one administrative request.
+/// Names per admin request.
 const NAMES_A_REQUEST: usize = 256;
 /// Longer than any run.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
-/// Somebody to act as.
+/// An account for a generator to use.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Account {
-    /// Its number.
+    /// User id.
     pub user: u64,
-    /// For `hello`.
+    /// Access token for `hello`.
     pub token: String,
 }
 
-/// Accounts of these names, made if they are not there, each with a new token; and where the server is.
+/// Creates any missing accounts and mints a token for each name. Also returns the server address.
 pub async fn prepare(
     admin: &AdminArgs,
     globals: &Globals,
@@ -43,7 +43,8 @@ pub async fn prepare(
     Ok((server, accounts))
 }
 
-/// The loops that read frames where they lie have no room for a cipher between. To be asked before anything is done.
+/// Rejects TLS options, because the generators parse frames in place and have no TLS layer. Call this before doing any
+/// work.
 pub fn refuse_tls(globals: &Globals) -> Result<(), Failure> {
     if globals.tls || globals.ca.is_some() {
         return Err(Failure::Usage(
@@ -55,7 +56,7 @@ pub fn refuse_tls(globals: &Globals) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What generators call themselves in `hello`.
+/// The client name that generators send in `hello`.
 pub fn client_name() -> String {
     concat!("skein ", env!("CARGO_PKG_VERSION")).into()
 }

@@ -1,9 +1,10 @@
-//! When frames are due.
+//! Send schedule of a load generator.
 //!
-//! Open loop: frame k of connection c of n is due at (k n + c) intervals after the start, whatever the server does;
-//! latency counts from there, so waiting counts. Closed loop: a frame is due whenever there is room for it.
+//! In an open loop, frame k of connection c (of n) is due (k n + c) intervals after the start, regardless of the
+//! server. Latency is measured from that time, so it includes queueing. In a closed loop, a frame is due whenever the
+//! window has room.
 
-/// The frames of one connection.
+/// The schedule of one connection.
 #[derive(Clone, Debug)]
 pub struct Arrivals {
     next_ns: u64,
@@ -26,19 +27,19 @@ impl Arrivals {
         Arrivals { next_ns: begin_ns, step_ns: 0.0, count: 0, begin_ns, end_ns }
     }
 
-    /// Takes the frame that is due now: when it was due (closed loop: now).
+    /// Takes the next frame if it is due, and returns its due time (in a closed loop, now).
     pub fn take(&mut self, now_ns: u64) -> Option<u64> {
         let due_ns = self.next_due(now_ns)?;
         if due_ns > now_ns {
             return None;
         }
         self.count += 1;
-        // From the beginning each time: rounding must not add up.
+        // Compute from the start each time, so that rounding errors do not accumulate.
         self.next_ns = self.begin_ns + (self.step_ns * self.count as f64) as u64;
         Some(due_ns)
     }
 
-    /// When the next frame is due; `None`: there are no more.
+    /// Returns when the next frame is due, or `None` if there are no more.
     pub fn next_due(&self, now_ns: u64) -> Option<u64> {
         let due_ns = if self.step_ns == 0.0 { now_ns.max(self.next_ns) } else { self.next_ns };
         (due_ns < self.end_ns).then_some(due_ns)

@@ -1,10 +1,11 @@
-//! `skein bench attach`: what it costs to be connected, announced and brought up to date.
+//! `skein bench attach`: measures the cost of connecting, subscribing and catching up.
 //!
-//! Through a gateway of its own, so that what connecting costs in front and what being announced costs behind are told apart. First one
-//! user with thousands of conversations, again and again, one at a time; then thousands of users with one each.
+//! Uses a standalone gateway, to separate the gateway's cost of connecting from the core's cost of subscribing. First,
+//! one user with thousands of conversations attaches repeatedly, one attach at a time. Then thousands of users attach
+//! with one conversation each.
 //!
-//! What the core takes for who is up to date is all that it does for somebody who connects. What finding no news takes of that,
-//! `cargo bench --bench announced` measures, and holds against its gate.
+//! The core's cost for an up-to-date user includes everything it does for a new connection.
+//! `cargo bench --bench announced` measures only the check for new data, against its own target.
 
 use std::time::{Duration, Instant};
 
@@ -24,16 +25,16 @@ use super::told::{Gate, Told, tell};
 use crate::exit::{Failure, Outcome};
 use crate::output::Globals;
 
-/// Server CPU of an attach with 2,000 conversations, over all processes.
+/// Target for the server CPU of an attach with 2,000 conversations, across all processes.
 const GATE_CPU_MS: f64 = 20.0;
-/// Connect and attach, for a second of CPU.
+/// Target for connects and attaches per CPU second.
 const GATE_PER_CPU_S: f64 = 1000.0;
-/// What each conversation has had, on average, when the user attaches.
+/// Average number of messages per conversation when the user attaches.
 const MESSAGES_EACH: u64 = 20;
 const MESSAGES_PER_S: f64 = 20_000.0;
-/// How often the core's memory is looked at while the first half of many users comes.
+/// Number of samples of the core's memory while the first half of the users connects.
 const LOOKS: usize = 4;
-/// After a load, and to see what a cluster does without any.
+/// Time to settle after a load, and to measure idle CPU.
 const REST: Duration = Duration::from_secs(2);
 
 /// Arguments.
@@ -44,47 +45,47 @@ const REST: Duration = Duration::from_secs(2);
     takes then is HTTP/2, whether he is still signed in, and his device, beside the look for news in every shard."
 )]
 pub struct Args {
-    /// Conversations of the user who attaches again and again
+    /// Number of conversations of the user who attaches repeatedly
     #[arg(long, default_value_t = 2000)]
     conversations: usize,
-    /// How often he does: a user has 64 connections at most
+    /// Number of attaches by that user; a user may have at most 64 connections
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=60))]
     attaches: u64,
-    /// Users with one conversation
+    /// Number of users with one conversation each
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(2..=99_999))]
     users: u32,
-    /// Another setting of both: KEY=VALUE
+    /// Extra configuration setting for the core and the gateway
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
 }
 
-/// Some connecting: what each cost.
+/// Cost per attach in one phase.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 struct Cost {
-    /// Connect to caught up.
+    /// Latency from connect to caught up.
     took_ms: Percentiles,
-    /// Microseconds of CPU, each: the gateway's.
+    /// Gateway CPU per attach, in microseconds.
     gateway_us: f64,
-    /// The core's.
+    /// Core CPU per attach, in microseconds.
     core_us: f64,
 }
 
-/// What is told.
+/// The results.
 #[derive(Clone, Debug, Serialize)]
 struct Report {
     conversations: usize,
-    /// Of the user with many conversations, from nothing.
+    /// The user with many conversations, without a cursor.
     first: Cost,
     /// The same with a cursor that is up to date.
     again: Cost,
     users: u32,
-    /// Of users with one conversation, from nothing, as many at once as a client machine would have.
+    /// Users with one conversation, without a cursor, at the concurrency of a client machine.
     crowd: Cost,
-    /// The same with cursors that are up to date: the whole way of an attach without news, HTTP/2 and sign-in included.
+    /// The same with up-to-date cursors: a complete attach with no new data, including HTTP/2 and authentication.
     crowd_again: Cost,
-    /// For a second of CPU, gateway and core together.
+    /// Attaches per CPU second of gateway and core together.
     attaches_per_cpu_s: f64,
-    /// What the core keeps of one more announced user.
+    /// Core memory per additional subscribed user.
     announced_user_bytes: Option<f64>,
     gates: Vec<Gate>,
 }
@@ -92,11 +93,11 @@ struct Report {
 /// The processes under load.
 struct Stage<'a> {
     cluster: &'a LocalCluster,
-    /// Cores in use while nobody asks for anything: gateway, core.
+    /// Idle CPU use of the gateway and the core, in CPU cores.
     idle: [f64; 2],
 }
 
-/// Runs it.
+/// Runs the benchmark.
 pub fn run(args: &Args, globals: &Globals) -> Outcome {
     let settings = [format!("limits.group_members={}", args.users.max(10_000) + 1)];
     let asked = TargetArgs { settings: args.settings.clone(), ..TargetArgs::default() };
@@ -124,7 +125,7 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     tell(&report, globals.output)
 }
 
-/// Somebody with many conversations: from nothing, and with a cursor that is up to date.
+/// Measures a user with many conversations, without a cursor and with an up-to-date one.
 fn one_reader(args: &Args, target: &Target, cluster: &LocalCluster) -> Result<(Cost, Cost), Failure> {
     eprintln!("bench: a user with {} conversations", args.conversations);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -141,7 +142,7 @@ fn one_reader(args: &Args, target: &Target, cluster: &LocalCluster) -> Result<(C
     Ok((first, stage.cost(&mut crowd, attaches, 1)?))
 }
 
-/// Many with one conversation: the same, and by how many bytes the core grows with each.
+/// Measures many users with one conversation in the same way, and the core's memory growth per user.
 fn many_users(args: &Args, target: &Target, cluster: &LocalCluster) -> Result<(Cost, Cost, Option<f64>), Failure> {
     eprintln!("bench: {} users with one conversation", args.users);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -167,7 +168,7 @@ fn many_users(args: &Args, target: &Target, cluster: &LocalCluster) -> Result<(C
 }
 
 impl<'a> Stage<'a> {
-    /// Waits until they are at rest, and sees what they do then.
+    /// Waits for the processes to settle, and measures their idle CPU use.
     fn at_rest(cluster: &'a LocalCluster) -> Stage<'a> {
         let mut stage = Stage { cluster, idle: [0.0; 2] };
         std::thread::sleep(REST);
@@ -178,12 +179,12 @@ impl<'a> Stage<'a> {
         stage
     }
 
-    /// Seconds used so far.
+    /// Returns the CPU seconds used so far.
     fn cpu(&self) -> [f64; 2] {
         [&self.cluster.gateways[0], &self.cluster.nodes[0]].map(|node| Cpu::of(node.pid).seconds())
     }
 
-    /// Has a crowd connect up to so many, and says what each of them cost beyond what is used anyway.
+    /// Connects the crowd up to `upto` members, and returns the cost of each above the idle baseline.
     fn cost(&self, crowd: &mut Crowd, upto: usize, at_once: usize) -> anyhow::Result<Cost> {
         let (before, begun) = (self.cpu(), Instant::now());
         let arrival = crowd.connect_at_once(upto, at_once)?;
@@ -222,7 +223,7 @@ impl Told for Report {
         &self.gates
     }
 
-    /// Who is not attached ends the run.
+    /// Always 0: a failed attach aborts the run.
     fn faults(&self) -> u64 {
         0
     }

@@ -1,8 +1,11 @@
-//! `skein bench background`: the same load on two nodes, round by round in turn; one seals, merges and checkpoints all the
-//! time, the other never does.
+//! `skein bench background`: measures how background work affects latency.
 //!
-//! What always holds: both have taken the same messages before the first round, for longer than the dedup window, so that merges
-//! are due; a round begins when the other node writes nothing any more; every message is checked as in `bench send`.
+//! Runs the same load on two nodes in alternating rounds. One seals, merges and checkpoints constantly; the other never
+//! does.
+//!
+//! Invariants: before the first round, both nodes receive the same load for longer than the dedup window, so that
+//! merges are due. A round starts only after the other node has stopped writing. Every message is checked as in
+//! `bench send`.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -18,19 +21,19 @@ use super::send::{self, OpenLoop, Report};
 use crate::exit::{Failure, Outcome};
 use crate::output::{Format, Globals};
 
-/// Generations of a MiB, and merges of two: everything is busy at any rate worth measuring.
+/// 1 MiB generations and two-way merges keep all background work busy at any useful rate.
 const BUSY: [Setting; 2] = [("sequencer.seal_bytes", "1MiB"), ("sequencer.merge_inputs", "2")];
-/// Thresholds beyond reach.
+/// Thresholds that are never reached.
 const QUIET: [Setting; 4] = [
     ("sequencer.seal_bytes", "256GiB"),
     ("sequencer.unsealed_bytes_max", "512GiB"),
     ("sequencer.seal_age", "7d"),
     ("journal.held_files_max", "65536"),
 ];
-/// How long a node has to write nothing to count as at rest, and how long that is waited for.
+/// How long a node must write nothing to count as idle, and the timeout for that.
 const REST: Duration = Duration::from_secs(2);
 const REST_WITHIN: Duration = Duration::from_secs(120);
-/// What p99 may rise by.
+/// Target for the ratio of busy to quiet p99.
 const GATE: f64 = 1.30;
 
 /// Arguments.
@@ -39,28 +42,28 @@ const GATE: f64 = 1.30;
     Takes rounds x 2 x (seconds + some 10) and 2 x --before seconds, and room for all messages twice.\n\
     Exit code 5: a message was lost, duplicated, altered or out of order.")]
 pub struct Args {
-    /// Messages a second, open loop
+    /// Messages per second (open loop)
     #[arg(long, default_value_t = 20_000.0)]
     rate: f64,
-    /// Connections: half send, half receive
+    /// Number of connections; half send and half receive
     #[arg(long, default_value_t = 16)]
     connections: usize,
-    /// Messages in a frame
+    /// Messages per frame
     #[arg(long, default_value_t = 8)]
     batch: usize,
-    /// Seconds of a round
+    /// Seconds per round
     #[arg(long, default_value_t = 10.0)]
     seconds: f64,
-    /// Rounds of each node, in turn
+    /// Rounds per node; the nodes alternate
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// Seconds of load before the first round: merges are due after two minutes
+    /// Seconds of load before the first round; merges become due after two minutes
     #[arg(long, default_value_t = 150.0)]
     before: f64,
-    /// Conversations of two
+    /// Number of two-member conversations
     #[arg(long, default_value_t = 1000)]
     conversations: usize,
-    /// Draw texts from this chat file instead of 200 bytes each
+    /// Take texts from this chat file instead of using 200 bytes each
     #[arg(long, value_name = "FILE")]
     texts: Option<PathBuf>,
 }
@@ -70,13 +73,13 @@ pub struct Args {
 struct Round {
     send_to_durable_ms: Percentiles,
     send_to_receive_ms: Percentiles,
-    /// Megabytes written beside the journal meanwhile: segments, merges, store.
+    /// Megabytes written outside the journal during the round: segments, merges and the store.
     background_mb: f64,
-    /// Merges carried out meanwhile.
+    /// Merges completed during the round.
     merges: f64,
 }
 
-/// What is told.
+/// The results.
 #[derive(Clone, Debug, Serialize)]
 struct Told {
     rate: f64,
@@ -85,14 +88,14 @@ struct Told {
     /// Medians over the rounds.
     quiet_p99_ms: f64,
     busy_p99_ms: f64,
-    /// Busy over quiet; wanted at most 1.30.
+    /// Busy p99 divided by quiet p99. The target is at most 1.30.
     ratio: f64,
     gate: f64,
     lost: u64,
     faults: u64,
 }
 
-/// A node and what became of its rounds.
+/// A node and the results of its rounds.
 struct Side {
     node: LocalNode,
     rounds: Vec<Round>,
@@ -100,7 +103,7 @@ struct Side {
     faults: u64,
 }
 
-/// Runs it.
+/// Runs the benchmark.
 pub fn run(args: &Args, globals: &Globals) -> Outcome {
     let mut sides = [Side::start(&QUIET)?, Side::start(&BUSY)?];
     for side in &mut sides {
@@ -129,7 +132,7 @@ impl Side {
         })
     }
 
-    /// Runs the load on it, and waits until it is at rest again.
+    /// Runs the load on this node, then waits until it is idle again.
     fn load(&mut self, args: &Args, globals: &Globals, seconds: f64) -> Result<Round, Failure> {
         let load = send::Args::open_loop(OpenLoop {
             connections: args.connections,
@@ -196,7 +199,7 @@ fn told(args: &Args, [quiet, busy]: [Side; 2]) -> Told {
     }
 }
 
-/// Of the sends' durable acks: the median over the rounds, so that one stall of the disk decides nothing.
+/// Returns the median of the rounds' p99 ack latencies, so that a single disk stall does not decide the result.
 fn median_p99(rounds: &[Round]) -> f64 {
     let mut all: Vec<f64> = rounds.iter().map(|round| round.send_to_durable_ms.p99).collect();
     all.sort_by(f64::total_cmp);

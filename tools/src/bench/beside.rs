@@ -1,4 +1,4 @@
-//! Messages between two on other connections: what becomes of them while something large goes on.
+//! Measures the latency of 1:1 messages on other connections while a heavy workload runs.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,16 +13,16 @@ use crate::bench::target::Target;
 use crate::bench::verdict::Verdict;
 use crate::exit::Failure;
 
-/// Half send, half receive.
+/// Number of connections; half send and half receive.
 const CONNECTIONS: usize = 20;
-/// A 1:1 for each pair of them.
+/// One 1:1 for each pair of sender and receiver.
 const CONVERSATIONS: usize = 100;
-/// Seconds of load before the first figure.
+/// Seconds of load before measuring.
 const WARMUP: f64 = 1.0;
-/// Seconds of a turn of [`on_and_off`]: the host's moods last longer.
+/// Seconds per turn of [`on_and_off`]; shorter than the host's swings in performance.
 const TURN: f64 = 1.0;
 
-/// What became of the load.
+/// Measurements of the 1:1 load.
 #[derive(Default)]
 pub struct Beside {
     rate: f64,
@@ -31,27 +31,27 @@ pub struct Beside {
     faults: u64,
 }
 
-/// What is told of it.
+/// Results of the 1:1 load.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct BesideReport {
-    /// Messages a second.
+    /// Messages per second.
     pub rate: f64,
-    /// Send to receive with nothing beside it.
+    /// Send-to-receive latency without the heavy workload.
     pub alone_ms: Percentiles,
-    /// The same messages beside the large thing.
+    /// Send-to-receive latency during the heavy workload.
     pub beside_ms: Percentiles,
-    /// p99 over p99.
+    /// p99 during the workload, divided by p99 without it.
     pub ratio: f64,
-    /// What the checker found.
+    /// Number of faults that the checker found.
     pub faults: u64,
 }
 
-/// When something large went on, and when it had ended; each ascending.
+/// Time windows with and without the heavy workload, each in ascending order.
 #[derive(Default)]
 pub struct Turns {
-    /// Messages of these times had nothing beside them.
+    /// Windows without it.
     pub alone: Vec<Window>,
-    /// Those of these had it.
+    /// Windows with it.
     pub beside: Vec<Window>,
 }
 
@@ -60,8 +60,8 @@ fn load(rate: f64, seconds: f64) -> send::Args {
     send::Args::open_loop(OpenLoop { connections, batch: 1, rate, seconds, warmup: WARMUP, conversations, texts: None })
 }
 
-/// One load for so long, while `large` begins and ends again and again, in a thread of its own. What the machine does to p99 from one minute to
-/// the next is severalfold; so it does the same to both.
+/// Runs one continuous load while `large` repeatedly starts and stops on its own thread. Host noise changes p99
+/// severalfold from minute to minute, and interleaving exposes both cases to it equally.
 pub fn in_turns(
     (rate, seconds): (f64, f64),
     target: &Target,
@@ -82,8 +82,8 @@ pub fn in_turns(
     Ok(Beside { rate, alone, beside, faults })
 }
 
-/// [`in_turns`] of equal length, some `seconds` of each kind in all. `large` begins at once, a little before the window it is given, goes on
-/// until that closes, and returns when nothing is left of it.
+/// Runs [`in_turns`] with turns of equal length, for about `seconds` of each kind. `large` is called shortly before its
+/// window opens. It must start at once, run until the window closes, and return when its work has drained.
 pub fn on_and_off(
     (rate, seconds): (f64, f64),
     target: &Target,
@@ -109,7 +109,7 @@ pub fn on_and_off(
     Ok(beside.report())
 }
 
-/// How long those messages took that were due in one of the windows.
+/// Collects the latencies of the messages that were due within `windows`.
 fn due_in(windows: &[Window], each: &[(u64, u64)]) -> Latency {
     let mut latency = Latency::new();
     for &(due_ns, took_ns) in each {
@@ -122,14 +122,14 @@ fn due_in(windows: &[Window], each: &[(u64, u64)]) -> Latency {
 }
 
 impl Beside {
-    /// Takes in another run of the same load.
+    /// Merges in another run of the same load.
     pub fn add(&mut self, other: &Beside) {
         self.alone.add(&other.alone);
         self.beside.add(&other.beside);
         (self.rate, self.faults) = (other.rate, self.faults + other.faults);
     }
 
-    /// What is told of it.
+    /// Computes the results.
     pub fn report(&self) -> BesideReport {
         let (alone_ms, beside_ms) = (self.alone.percentiles(), self.beside.percentiles());
         BesideReport { rate: self.rate, alone_ms, beside_ms, ratio: beside_ms.p99 / alone_ms.p99, faults: self.faults }
@@ -137,7 +137,7 @@ impl Beside {
 }
 
 impl BesideReport {
-    /// For people.
+    /// Formats the results as text.
     pub fn words(&self) -> String {
         let (alone, beside) = (self.alone_ms, self.beside_ms);
         let faults = self.faults;

@@ -1,22 +1,22 @@
-//! The receivers' checker: every message of every conversation, for order, loss and duplicates.
+//! Checks every received message of every conversation for order, loss and duplicates.
 //!
-//! A conversation has one writer, so what each of its receivers is told must be seq_ids without a hole, and numbers that
-//! only rise (a refused message's number is never seen).
+//! A conversation has one writer, so each receiver must see seq_ids without gaps, and message numbers that only
+//! increase. Numbers may skip, because a refused message is never received.
 
 use serde::{Deserialize, Serialize};
 
 use super::stamp::NUMBERS;
 
-/// What was found.
+/// The checker's counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Findings {
-    /// Messages received, each once.
+    /// Distinct messages received.
     pub received: u64,
-    /// Received again.
+    /// Messages received more than once.
     pub duplicates: u64,
-    /// A seq_id or number out of its place.
+    /// Messages whose seq_id or number was out of order.
     pub order_violations: u64,
-    /// Another text than was sent.
+    /// Messages whose text differed from what was sent.
     pub altered: u64,
     /// Acknowledged and never received.
     pub lost: u64,
@@ -33,18 +33,18 @@ struct Seen {
 /// All conversations of a run.
 pub struct Checker {
     seen: Vec<Seen>,
-    /// So far.
+    /// The counts so far.
     pub findings: Findings,
 }
 
 impl Checker {
-    /// Nothing received yet of conversations with these heads.
+    /// Creates a checker for conversations that start at these heads.
     pub fn new(heads: impl Iterator<Item = u64>) -> Checker {
         let seen = heads.map(|seq_id| Seen { seq_id, number: 0, received: 0 }).collect();
         Checker { seen, findings: Findings::default() }
     }
 
-    /// A message was received; `true` if for the first time.
+    /// Checks a received message. Returns `true` if it is new.
     pub fn take(&mut self, conversation: usize, seq_id: u64, number: u32, intact: bool) -> bool {
         let seen = &mut self.seen[conversation];
         if seq_id <= seen.seq_id {
@@ -59,17 +59,17 @@ impl Checker {
         true
     }
 
-    /// How far a conversation has been received.
+    /// Returns the last seq_id received in a conversation.
     pub fn seq_id(&self, conversation: usize) -> u64 {
         self.seen[conversation].seq_id
     }
 
-    /// Whether everything acknowledged, as (count, highest seq_id) a conversation, is here.
+    /// Whether all acknowledged messages were received. `acked` has each conversation's count and highest seq_id.
     pub fn has_all(&self, acked: &[(u64, u64)]) -> bool {
         self.seen.iter().zip(acked).all(|(seen, &(count, seq_id))| seen.received >= count && seen.seq_id >= seq_id)
     }
 
-    /// What is missing of it is lost.
+    /// Counts acknowledged messages that are still missing as lost.
     pub fn finish(&mut self, acked: &[(u64, u64)]) {
         let missing = |(seen, &(count, _)): (&Seen, &(u64, u64))| count.saturating_sub(seen.received);
         self.findings.lost = self.seen.iter().zip(acked).map(missing).sum();

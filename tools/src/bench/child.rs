@@ -1,4 +1,4 @@
-//! A node as a child process of this one: for the demo, benches and tests that kill it.
+//! Runs a node as a child process, for the demo, benchmarks and tests that kill it.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -19,17 +19,17 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Between two looks.
 pub const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A key of the configuration, and its value.
+/// A configuration key and its value.
 pub type Setting = (&'static str, &'static str);
 
-/// A dev node in a process group of its own, so that Ctrl-C reaches only who started it. Dropping it kills it.
+/// A dev node in its own process group, so that Ctrl-C reaches only the parent. Dropping it kills it.
 pub struct ChildNode {
     child: Child,
     /// Its client port.
     pub listen: SocketAddr,
     /// Its HTTP port.
     pub http: SocketAddr,
-    /// Where its data lies; its words are in a `.log` file beside it.
+    /// Its data directory. Its output goes to a `.log` file next to it.
     pub data_dir: PathBuf,
 }
 
@@ -47,7 +47,7 @@ impl ChildNode {
         Ok(node)
     }
 
-    /// The same, without waiting.
+    /// Like `start`, but does not wait.
     pub fn spawn(
         data_dir: &Path,
         listen: SocketAddr,
@@ -70,7 +70,7 @@ impl ChildNode {
         logstore::io::private::create_dir_all(data_dir)
             .with_context(|| format!("cannot create {}", data_dir.display()))?;
         let mut command = Command::new(binary.map_or_else(std::env::current_exe, |path| Ok(path.to_owned()))?);
-        // What is meant for another node, or for commands that ask one, does not configure this one.
+        // `SKEIN_*` variables meant for another node or for client commands must not configure this one.
         for (name, _) in std::env::vars_os().filter(|(name, _)| is_ours(name)) {
             command.env_remove(name);
         }
@@ -89,12 +89,12 @@ impl ChildNode {
         Ok(ChildNode { child, listen, http, data_dir: data_dir.to_owned() })
     }
 
-    /// Its process.
+    /// Returns its process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// How it ended, if it has.
+    /// Returns its exit status, if it has exited.
     pub fn ended(&mut self) -> std::io::Result<Option<ExitStatus>> {
         self.child.try_wait()
     }
@@ -120,7 +120,7 @@ impl ChildNode {
         }
     }
 
-    /// Asks it to finish what is in flight and end.
+    /// Shuts it down gracefully and waits for it to exit.
     pub fn drain(mut self) -> anyhow::Result<()> {
         self.signal(Signal::TERM)?;
         let deadline = Instant::now() + STOP_TIMEOUT;
@@ -136,7 +136,7 @@ impl ChildNode {
         bail!("the server did not end within {} s of being asked to", STOP_TIMEOUT.as_secs())
     }
 
-    /// Waits until it takes clients, or fails if it ends before.
+    /// Waits until it accepts clients. Fails if it exits first.
     pub fn wait_until_ready(&mut self) -> anyhow::Result<()> {
         let deadline = Instant::now() + START_TIMEOUT;
         while Instant::now() < deadline {
@@ -154,7 +154,7 @@ impl ChildNode {
 
 impl Drop for ChildNode {
     fn drop(&mut self) {
-        // It may have ended already; either way nothing of it is left behind.
+        // It may have exited already. Reap it either way.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -170,16 +170,16 @@ fn log_file(data_dir: &Path) -> anyhow::Result<std::fs::File> {
     file.with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// The last line that the node of a data directory said, behind a colon.
+/// Returns the last line of a node's log, prefixed with a colon.
 pub fn last_words(data_dir: &Path) -> String {
     let log = std::fs::read_to_string(data_dir.with_extension("log")).unwrap_or_default();
     log.lines().last().map_or(String::new(), |line| format!(": {line}"))
 }
 
-/// A loopback port for a node: the wanted one where it is free, else another.
+/// Reserves a loopback port for a node: `wanted` if it is free, otherwise any other.
 ///
-/// It stays bound, and is not listened on, as long as this process lives: the system gives it to nobody who asks for any port, neither before the
-/// node has started nor while it is dead, and the node can have it by its number.
+/// The port stays bound, without listening, for the life of this process. The OS therefore never assigns it as an
+/// ephemeral port, even before the node starts or while it is down, but the node can still bind it by number.
 pub fn free_port(wanted: Option<u16>) -> std::io::Result<SocketAddr> {
     static RESERVED: Mutex<Vec<TcpSocket>> = Mutex::new(Vec::new());
     let socket = TcpSocket::new_v4()?;
@@ -191,18 +191,18 @@ pub fn free_port(wanted: Option<u16>) -> std::io::Result<SocketAddr> {
     Ok(address)
 }
 
-/// An HTTP answer.
+/// An HTTP response.
 pub struct Answer {
-    /// 200 and so on.
+    /// The status code.
     pub status: u16,
-    /// What came after the head.
+    /// The body.
     pub body: String,
 }
 
-/// Longest answer taken.
+/// Maximum response size.
 const ANSWER_BYTES_MAX: u64 = 4 << 20;
 
-/// Asks a page of a node's HTTP port.
+/// Sends a GET request to a node's HTTP port.
 pub fn get(http: SocketAddr, path: &str) -> anyhow::Result<Answer> {
     let mut stream = TcpStream::connect_timeout(&http, Duration::from_secs(2))?;
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;

@@ -1,7 +1,7 @@
-//! `skein bench connections`: what a connection costs that says nothing.
+//! `skein bench connections`: measures the cost of an idle connection.
 //!
-//! What always holds: every connection is attached, each of another user, and beats; memory is looked at when the node has given back
-//! the buffers that connecting took.
+//! Every connection is attached and belongs to a different user; plain ones send heartbeats. Memory is sampled after
+//! the node has released the buffers used for connecting.
 
 use std::time::{Duration, SystemTime};
 
@@ -21,12 +21,12 @@ use crate::exit::{Failure, Outcome};
 use crate::open_files::connections_max;
 use crate::output::Globals;
 
-/// Bytes of an idle connection: plain, and over TLS.
+/// Memory targets for an idle connection, plain and over TLS.
 const GATE_PLAIN_KIB: f64 = 10.0;
 const GATE_TLS_KIB: f64 = 32.0;
-/// Over TLS, whole handshakes: connect and attach, for a second of CPU.
+/// Target for connects and attaches per CPU second, with full TLS handshakes.
 const GATE_TLS_PER_CPU_S: f64 = 1000.0;
-/// Longer than any run: over TLS nobody beats.
+/// An idle timeout longer than any run, because the TLS connections send no heartbeats.
 const IDLE: &str = "limits.idle_seconds=86400";
 const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
@@ -37,42 +37,42 @@ const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(24 * 3600);
     Starts a node of its own, and another one for TLS. Takes --steps x --settle seconds and the time to connect."
 )]
 pub struct Args {
-    /// Connections [default: as many as a process may have files open]
+    /// Number of connections [default: as many as the open file limit allows]
     #[arg(long)]
     count: Option<usize>,
-    /// How often memory is looked at on the way there
+    /// Number of memory samples taken while ramping up
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(2..=100))]
     steps: u64,
-    /// Seconds of silence before each look: a node gives buffers back within 30
+    /// Idle seconds before each sample; a node releases buffers within 30
     #[arg(long, default_value_t = 32.0)]
     settle: f64,
-    /// Beside them as many over TLS, to another node
+    /// Also open the same number of TLS connections, to a second node
     #[arg(long)]
     with_tls: bool,
-    /// Another setting of the node: KEY=VALUE
+    /// Extra configuration setting for the node
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
 }
 
-/// What is told.
+/// The results.
 #[derive(Clone, Debug, Serialize)]
 struct Report {
     connections: usize,
-    /// KiB of the node's memory that one more connection takes.
+    /// Node memory per additional connection, in KiB.
     kib_each: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
     kib_each_tls: Option<f64>,
-    /// Connect and attach over TLS, for a second of that node's CPU.
+    /// Connects and attaches over TLS, per CPU second of that node.
     #[serde(skip_serializing_if = "Option::is_none")]
     attaches_per_cpu_s_tls: Option<f64>,
-    /// (connections, bytes of the node in memory).
+    /// Samples of (connections, resident bytes).
     resident: Vec<(u64, u64)>,
     #[serde(skip_serializing_if = "Option::is_none")]
     resident_tls: Option<Vec<(u64, u64)>>,
     gates: Vec<Gate>,
 }
 
-/// Runs it.
+/// Runs the benchmark.
 pub fn run(args: &Args, globals: &Globals) -> Outcome {
     let connections = args.count.unwrap_or_else(connections_max).max(args.steps as usize);
     let certificate = args.with_tls.then(certificate).transpose()?;
@@ -93,7 +93,7 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     tell(&report, globals.output)
 }
 
-/// A certificate for this machine, and who signed it; they go with the directory.
+/// A certificate for this machine and its CA. The files are deleted with the directory.
 struct Certificate {
     files: NodeFiles,
     _dir: tempfile::TempDir,
@@ -107,19 +107,19 @@ fn certificate() -> anyhow::Result<Certificate> {
     Ok(Certificate { files, _dir: dir })
 }
 
-/// A node, and who connects to it to say nothing.
+/// A node and its idle clients.
 struct Idle {
-    // Goes before the node: it would take its end for a fault.
+    // Dropped before the node, because it would count the node's exit as a fault.
     crowd: Crowd,
     node: LocalNode,
-    /// (connections, bytes of the node in memory) at each step.
+    /// (connections, resident bytes) at each step.
     resident: Vec<(u64, u64)>,
-    /// Of the node, while they connected.
+    /// The node's CPU time while clients were connecting.
     connecting_cpu_s: f64,
 }
 
 impl Idle {
-    /// Nobody is connected yet.
+    /// Starts the node and prepares its clients, without connecting them.
     fn start(args: &Args, globals: &Globals, members: usize, tls: Option<&Certificate>) -> Result<Idle, Failure> {
         let mut settings = vec![IDLE.to_owned()];
         if let Some(Certificate { files, .. }) = tls {
@@ -139,7 +139,8 @@ impl Idle {
     }
 }
 
-/// Looks at memory at each step on the way to so many connections. All nodes settle together: that is most of the time it takes.
+/// Ramps up to `connections`, sampling memory at each step. All nodes settle at once, because settling takes most of
+/// the time.
 fn measure(args: &Args, connections: usize, idle: &mut [Idle]) -> Result<(), Failure> {
     for step in 1..=args.steps {
         let upto = connections * step as usize / args.steps as usize;
@@ -174,7 +175,7 @@ impl Told for Report {
         &self.gates
     }
 
-    /// Who is not attached ends the run.
+    /// Always 0: a failed attach aborts the run.
     fn faults(&self) -> u64 {
         0
     }

@@ -1,4 +1,4 @@
-//! CPU time of processes, thread by thread, from /proc.
+//! Per-thread CPU time of processes, read from /proc.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 pub struct Cpu(BTreeMap<String, f64>);
 
 impl Cpu {
-    /// As of now; empty where the system does not tell.
+    /// Samples a process. Empty if the system does not provide the data.
     pub fn of(pid: u32) -> Cpu {
         let mut seconds = BTreeMap::new();
         let Ok(tasks) = std::fs::read_dir(format!("/proc/{pid}/task")) else { return Cpu::default() };
         for task in tasks.flatten() {
             let read = |file: &str| std::fs::read_to_string(task.path().join(file)).unwrap_or_default();
-            // Its first number: nanoseconds on a CPU.
+            // The first number is the nanoseconds spent on a CPU.
             let on_cpu = read("schedstat").split(' ').next().and_then(|ns| ns.parse::<f64>().ok());
             let used = on_cpu.map_or_else(|| ticks(&read("stat")), |ns| ns / 1e9);
             *seconds.entry(family(read("comm").trim())).or_insert(0.0) += used;
@@ -21,7 +21,7 @@ impl Cpu {
         Cpu(seconds)
     }
 
-    /// Of several processes together.
+    /// Samples several processes and sums them.
     pub fn of_all(pids: &[u32]) -> Cpu {
         let mut all = BTreeMap::new();
         for (name, seconds) in pids.iter().flat_map(|pid| Cpu::of(*pid).0) {
@@ -30,18 +30,18 @@ impl Cpu {
         Cpu(all)
     }
 
-    /// Used between `before` and this.
+    /// Returns the time used since `before`.
     pub fn since(&self, before: &Cpu) -> Cpu {
         let used = |(name, after): (&String, &f64)| (name.clone(), after - before.0.get(name).copied().unwrap_or(0.0));
         Cpu(self.0.iter().map(used).collect())
     }
 
-    /// All threads together.
+    /// Returns the total of all threads.
     pub fn seconds(&self) -> f64 {
         self.0.values().sum()
     }
 
-    /// Microseconds of each family of threads for each of `count` messages.
+    /// Returns microseconds per message for each kind of thread, given `count` messages.
     pub fn us_each(&self, count: u64) -> BTreeMap<String, f64> {
         let each = |seconds: f64| if count == 0 { 0.0 } else { seconds * 1e6 / count as f64 };
         self.0
@@ -52,7 +52,7 @@ impl Cpu {
     }
 }
 
-/// Ticks of all cores since the machine started, and those of them in which its host did not let it run.
+/// Steal time: total ticks of all cores since boot, and the ticks that the hypervisor withheld.
 #[derive(Clone, Copy, Debug)]
 pub struct Stolen {
     all: u64,
@@ -60,17 +60,19 @@ pub struct Stolen {
 }
 
 impl Stolen {
-    /// As of now; nothing where the system does not tell.
+    /// Takes a sample. Zero if the system does not provide the data.
     pub fn now() -> Stolen {
         Stolen::of(&std::fs::read_to_string("/proc/stat").unwrap_or_default())
     }
 
-    /// Of the time between `before` and this, from 0 to 1. It comes in stalls: above 0.01 they are a latency's p99.
+    /// Returns the stolen share of the time since `before`, from 0 to 1. Steal comes in stalls, so above 0.01 it
+    /// determines p99 latency.
     pub fn share_since(self, before: Stolen) -> f64 {
         self.stolen.saturating_sub(before.stolen) as f64 / self.all.saturating_sub(before.all).max(1) as f64
     }
 
-    /// Steal is the eighth number; those after it are counted in the first two already (proc_stat(5)).
+    /// Parses `/proc/stat`. Steal is the eighth number; later ones are already included in the first two
+    /// (proc_stat(5)).
     fn of(stat: &str) -> Stolen {
         let ticks: Vec<u64> = stat.split_whitespace().skip(1).take(8).filter_map(|ticks| ticks.parse().ok()).collect();
         Stolen { all: ticks.iter().sum(), stolen: ticks.get(7).copied().unwrap_or(0) }
@@ -85,7 +87,7 @@ fn ticks(stat: &str) -> f64 {
     ticks / rustix::param::clock_ticks_per_second() as f64
 }
 
-/// Threads of one kind are numbered at their end.
+/// Strips the trailing number from a thread name, to group threads of one kind.
 fn family(name: &str) -> String {
     name.trim_end_matches(|c: char| c.is_ascii_digit()).trim_end_matches(['-', '_', ' ']).to_owned()
 }

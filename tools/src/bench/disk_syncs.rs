@@ -1,29 +1,29 @@
-//! How many syncs took how long. Single long ones are the disk's, and say where the end of a latency comes from.
+//! Histogram of fsync durations. Occasional long syncs come from the disk, and explain tail latency.
 
 use serde::Serialize;
 
 use super::page::Page;
 
-/// Where rows end, as those of a server do.
+/// Upper bounds of the buckets, the same as the server's.
 const BOUNDS_MS: [f64; 16] =
     [0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0, 200.0, 500.0, 1000.0, 2000.0, 10_000.0];
 
-/// Syncs that took no longer than this, and longer than the row before.
+/// One histogram bucket: syncs longer than the previous bound and at most this one.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct SyncsUpto {
-    /// None: any longer.
+    /// Upper bound, or `None` for the last bucket.
     pub ms: Option<f64>,
-    /// How many.
+    /// Number of syncs.
     pub count: f64,
 }
 
-/// Those of journals between two looks at their servers.
+/// Builds the histogram of journal syncs between two metrics scrapes.
 pub fn of_journals(before: &Page, after: &Page) -> Vec<SyncsUpto> {
     let rows = after.histogram_since(before, "skein_journal_sync_seconds").into_iter();
     rows.map(|(seconds, count)| SyncsUpto { ms: seconds.is_finite().then_some(seconds * 1e3), count }).collect()
 }
 
-/// Those of which it is known how many took so many nanoseconds.
+/// Builds a histogram from (nanoseconds, count) pairs.
 pub fn of_times(times: &[(u64, u64)]) -> Vec<SyncsUpto> {
     let bounds = BOUNDS_MS.into_iter().map(Some).chain([None]);
     let mut rows: Vec<SyncsUpto> = bounds.map(|ms| SyncsUpto { ms, count: 0.0 }).collect();
@@ -34,7 +34,7 @@ pub fn of_times(times: &[(u64, u64)]) -> Vec<SyncsUpto> {
     rows
 }
 
-/// For people.
+/// Formats a histogram as text.
 pub fn words(rows: &[SyncsUpto]) -> String {
     let words = |row: &SyncsUpto| match row.ms {
         Some(ms) => format!("{:.0} up to {ms} ms", row.count),

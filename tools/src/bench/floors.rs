@@ -1,4 +1,5 @@
-//! What the machine itself can do, measured beside a run: figures without them say little.
+//! Baselines of the machine itself (fsync and loopback latency), measured alongside a run to put its results in
+//! context.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -10,34 +11,35 @@ use serde::Serialize;
 
 use super::latency::Latency;
 
-/// The file that is written again and again.
+/// Size of the file that is overwritten repeatedly.
 const FILE_BYTES: u64 = 64 << 20;
 /// Journals write whole pages.
 const PAGE_BYTES: usize = 4096;
-/// How long each floor is measured.
+/// Duration of each baseline measurement.
 const MEASURED: Duration = Duration::from_millis(700);
 
-/// A bare loop that writes and syncs blocks of one size into a file already written once.
+/// Results of a bare loop that writes and syncs fixed-size blocks in a prewritten file.
 #[derive(Clone, Debug, Serialize)]
 pub struct SyncFloor {
-    /// Of each block.
+    /// Size of each block.
     pub block_bytes: usize,
-    /// Blocks written and synced a second.
+    /// Blocks written and synced per second.
     pub blocks_per_s: f64,
-    /// One block.
+    /// Median latency per block.
     pub p50_us: f64,
-    /// One block in a hundred.
+    /// 99th percentile of latency per block.
     pub p99_us: f64,
 }
 
-/// A file already written once, to measure in; removed at the end.
+/// A prewritten file for sync measurements, removed when dropped.
 pub struct FloorFile {
     file: File,
     path: PathBuf,
 }
 
 impl FloorFile {
-    /// Writes one in `dir`. Well before measuring: writing it leaves disk and scheduler busy for a while.
+    /// Creates the file in `dir`. Do this well before measuring, because it keeps the disk and the scheduler busy for a
+    /// while.
     pub fn create(dir: &Path) -> std::io::Result<FloorFile> {
         let path = dir.join(format!("skein-bench-floor-{}", std::process::id()));
         let file = OpenOptions::new().write(true).create(true).truncate(true).open(&path)?;
@@ -58,7 +60,7 @@ impl FloorFile {
 
 impl Drop for FloorFile {
     fn drop(&mut self) {
-        // Left behind it would only take room.
+        // Best effort: a leftover file only takes space.
         let _ = std::fs::remove_file(&self.path);
     }
 }
@@ -85,7 +87,7 @@ fn write_and_sync(mut file: &File, block_bytes: usize) -> std::io::Result<SyncFl
     Ok(SyncFloor { block_bytes, blocks_per_s, p50_us: p.p50 * 1e3, p99_us: p.p99 * 1e3 })
 }
 
-/// p50 in µs of a small frame to another thread and back over loopback TCP.
+/// Returns the median round trip of a small frame to another thread over loopback TCP, in µs.
 pub fn loopback_round_trip_us() -> std::io::Result<f64> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let mut near = TcpStream::connect(listener.local_addr()?)?;
@@ -104,7 +106,7 @@ pub fn loopback_round_trip_us() -> std::io::Result<f64> {
         latency.record(before.elapsed().as_nanos() as u64);
     }
     drop(near);
-    // It ends with the connection.
+    // The thread exits when the connection closes.
     let _ = echo.join();
     Ok(latency.percentiles().p50 * 1e3)
 }

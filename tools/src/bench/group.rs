@@ -1,4 +1,4 @@
-//! A group of any size: who is in it, and who writes to it.
+//! Sets up a benchmark group of any size, with its members and its writer.
 
 use std::net::SocketAddr;
 
@@ -16,18 +16,19 @@ use crate::exit::Failure;
 
 /// Members added in one request: below the server's limit, and an eighth of a frame.
 const MEMBERS_A_REQUEST: usize = 500;
-/// Lone messages of which the log's bytes are told: the median, for other entries may come between.
+/// Number of single messages used to measure log bytes. The median is reported, because unrelated entries may
+/// interleave.
 const LONE_MESSAGES: usize = 9;
-/// More than the entries of a lone message have.
+/// More than the size of the entries for one message.
 const ENTRIES_BYTES: usize = 64 << 10;
 
-/// A group, and the one who writes.
+/// A group and its writer.
 pub struct Group {
-    /// Where the server is.
+    /// The server's address.
     pub server: String,
-    /// Writes, and is a member.
+    /// The writer, who is also a member.
     pub owner: Account,
-    /// All the others.
+    /// All other members.
     pub members: Vec<Account>,
     /// Its id.
     pub id: Id,
@@ -36,12 +37,12 @@ pub struct Group {
 }
 
 impl Group {
-    /// Makes a new one with so many members beside its owner.
+    /// Creates a group with `members` members besides its owner.
     pub async fn create(target: &Target, members: usize) -> Result<Group, Failure> {
         Group::create_of(target, "member", members).await
     }
 
-    /// The same of others, who are called so.
+    /// Like `create`, with `called` in the account names.
     pub async fn create_of(target: &Target, called: &str, members: usize) -> Result<Group, Failure> {
         let names: Vec<String> = (0..=members).map(|n| format!("bench-{called}-{n}")).collect();
         let (server, mut accounts) = accounts::prepare(&target.admin, &target.globals, &names).await?;
@@ -53,7 +54,7 @@ impl Group {
         Ok(Group { members, ..group })
     }
 
-    /// Adds some of whom nothing is expected: they are in no plan.
+    /// Adds members whose deliveries are not checked, since they are in no crowd plan.
     pub async fn add(&mut self, others: &[Account]) -> Result<(), Failure> {
         let (connection, clock) = (greet(&self.server, &self.owner).await?, MessageClock::default());
         for some in others.chunks(MEMBERS_A_REQUEST) {
@@ -63,18 +64,19 @@ impl Group {
         Ok(())
     }
 
-    /// For who writes to it.
+    /// Describes the group for its sender.
     pub fn pair(&self) -> Pair {
         Pair { id: self.id, sender: 0, receiver: 0, base_seq: self.head }
     }
 
-    /// For who listens to it.
+    /// Builds the crowd plan for its receivers.
     pub fn plan(&self, servers: Vec<SocketAddr>) -> CrowdPlan {
         let group = Some((self.id, self.head));
         CrowdPlan { servers, members: self.members.clone(), group, ..CrowdPlan::default() }
     }
 
-    /// Bytes of log that a message takes here, and in a group of two. To be asked while nobody else is about.
+    /// Measures the log bytes per message in this group and in a group of two. Call this while the server is otherwise
+    /// idle.
     pub async fn log_bytes(&mut self, target: &Target) -> Result<(u64, u64), Failure> {
         let (admin, _) = connect(&target.admin, &target.globals).await?;
         let connection = greet(&self.server, &self.owner).await?;
@@ -87,7 +89,7 @@ impl Group {
     }
 }
 
-/// Sends some, one at a time: the last one's seq_id, and the bytes of the entries that came with one.
+/// Sends a few messages one at a time. Returns the last seq_id and the median log bytes per message.
 async fn lone_messages(
     admin: &Connection,
     sender: &Connection,

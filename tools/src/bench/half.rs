@@ -1,7 +1,7 @@
-//! Another process of this program that does a part of a bench: it is given a plan and orders on stdin and answers on
-//! stdout, a JSON value a line.
+//! A helper process that runs part of a benchmark. It reads a plan and orders from stdin and replies on stdout, one
+//! JSON value per line.
 //!
-//! What always holds: it ends with the process that started it.
+//! Invariant: it exits with its parent.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -12,7 +12,7 @@ use anyhow::Context;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The other process, which says `S`.
+/// Handle to a helper process that replies with messages of type `S`.
 pub struct Half<S> {
     child: Child,
     orders: ChildStdin,
@@ -35,22 +35,22 @@ impl<S: DeserializeOwned + Send + 'static> Half<S> {
         Ok(half)
     }
 
-    /// Its process.
+    /// Returns its process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Gives it an order.
+    /// Sends it an order.
     pub fn tell(&mut self, what: &impl Serialize) -> anyhow::Result<()> {
         writeln!(self.orders, "{}", serde_json::to_string(what)?).context("the other half is gone")
     }
 
-    /// Waits for what it says next.
+    /// Waits for its next message.
     pub fn hear(&self, timeout: Duration) -> anyhow::Result<S> {
         self.said.recv_timeout(timeout).context("the other half has ended, or says nothing")
     }
 
-    /// What it has said already, if anything.
+    /// Returns a pending message, if there is one.
     pub fn heard(&self) -> Option<S> {
         self.said.try_recv().ok()
     }
@@ -58,13 +58,13 @@ impl<S: DeserializeOwned + Send + 'static> Half<S> {
 
 impl<S> Drop for Half<S> {
     fn drop(&mut self) {
-        // It has ended, or is of no use any more.
+        // It has either exited or is no longer needed.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// In the other process: the plan, and the orders that follow it.
+/// In the helper: reads the plan, and returns it with a channel of the orders that follow.
 pub fn listen<P: DeserializeOwned, O: DeserializeOwned + Send + 'static>() -> anyhow::Result<(P, Receiver<O>)> {
     let mut plan = String::new();
     std::io::stdin().read_line(&mut plan)?;
@@ -72,13 +72,13 @@ pub fn listen<P: DeserializeOwned, O: DeserializeOwned + Send + 'static>() -> an
     Ok((plan, lines(BufReader::new(std::io::stdin()))))
 }
 
-/// In the other process: says something.
+/// In the helper: sends a message to the parent.
 pub fn say(said: &impl Serialize) -> anyhow::Result<()> {
     println!("{}", serde_json::to_string(said)?);
     Ok(())
 }
 
-/// Values as they come. An unreadable one ends them, which is seen as the end of who wrote it.
+/// Parses JSON lines on a thread. An invalid line closes the channel, which looks as if the writer had exited.
 fn lines<T: DeserializeOwned + Send + 'static>(from: impl BufRead + Send + 'static) -> Receiver<T> {
     let (sender, values) = channel();
     std::thread::spawn(move || {

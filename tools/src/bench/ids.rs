@@ -1,4 +1,4 @@
-//! Ids of messages at generator speed: UUIDv7 by the server's clock, no system call an id.
+//! Fast message ids for load generators: UUIDv7 on the server's clock, without a system call per id.
 
 use rand::Rng;
 use rand::rngs::SmallRng;
@@ -6,7 +6,7 @@ use rand::rngs::SmallRng;
 use super::wire::Id;
 use crate::user::now_ms;
 
-/// Makes ids.
+/// A generator of message ids.
 pub struct MessageIds {
     chance: SmallRng,
     ahead_ms: i64,
@@ -24,7 +24,7 @@ impl MessageIds {
         self.ahead_ms = server_time_ms as i64 - now_ms() as i64;
     }
 
-    /// Looks at the clock: once a frame is enough.
+    /// Reads the clock. Once per frame is enough.
     pub fn look_at_clock(&mut self) {
         self.now_ms = now_ms().saturating_add_signed(self.ahead_ms);
     }
@@ -36,7 +36,7 @@ impl MessageIds {
     }
 }
 
-/// A UUIDv7 of a time and 12 + 62 bits of the caller's.
+/// Builds a UUIDv7 from a time and 12 + 62 bits supplied by the caller.
 pub fn uuid_v7(unix_ms: u64, high: u16, low: u64) -> Id {
     let first = unix_ms << 16 | 0x7000 | u64::from(high & 0x0fff);
     let second = 0b10 << 62 | low >> 2;

@@ -1,12 +1,12 @@
-//! Latencies: an HDR histogram in nanoseconds, three digits exact.
+//! Latency histograms: HDR, in nanoseconds, with three significant digits.
 
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-/// Longer ones count as this.
+/// Longer durations are clamped to this.
 const LONGEST_NS: u64 = 600_000_000_000;
 
-/// Durations of one kind.
+/// A histogram of durations.
 pub struct Latency(Histogram<u64>);
 
 impl Default for Latency {
@@ -16,62 +16,62 @@ impl Default for Latency {
 }
 
 impl Latency {
-    /// None yet.
+    /// Creates an empty histogram.
     pub fn new() -> Latency {
         Latency(
             Histogram::new_with_bounds(1_000, LONGEST_NS, 3).expect("the bounds are in order and the digits below 6"),
         )
     }
 
-    /// Of another process's [`Latency::counts`].
+    /// Rebuilds a histogram from another process's [`Latency::counts`].
     pub fn of(counts: &[(u64, u64)]) -> Latency {
         let mut latency = Latency::new();
         counts.iter().for_each(|&(ns, count)| latency.record_many(ns, count));
         latency
     }
 
-    /// Adds one.
+    /// Records one duration.
     pub fn record(&mut self, ns: u64) {
         self.0.saturating_record(ns);
     }
 
-    /// Adds `count` equal ones.
+    /// Records `count` equal durations.
     pub fn record_many(&mut self, ns: u64, count: u64) {
         self.0.saturating_record_n(ns, count);
     }
 
-    /// Adds all of another.
+    /// Merges in another histogram.
     pub fn add(&mut self, other: &Latency) {
         self.0.add(&other.0).expect("both have the same bounds");
     }
 
-    /// All of them as (duration, how many), for another process to add up.
+    /// Exports (duration, count) pairs for another process to merge.
     pub fn counts(&self) -> Vec<(u64, u64)> {
         self.0.iter_recorded().map(|value| (value.value_iterated_to(), value.count_at_value())).collect()
     }
 
-    /// What is told of them.
+    /// Computes the reported percentiles.
     pub fn percentiles(&self) -> Percentiles {
         let ms = |quantile: f64| if self.0.is_empty() { 0.0 } else { self.0.value_at_quantile(quantile) as f64 / 1e6 };
         Percentiles { p50: ms(0.5), p99: ms(0.99), p999: ms(0.999), max: ms(1.0) }
     }
 }
 
-/// In milliseconds.
+/// Latency percentiles, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Percentiles {
-    /// Half are below.
+    /// The median.
     pub p50: f64,
-    /// 99 % are below.
+    /// The 99th percentile.
     pub p99: f64,
-    /// 99.9 % are below.
+    /// The 99.9th percentile.
     pub p999: f64,
-    /// The longest.
+    /// The maximum.
     pub max: f64,
 }
 
 impl Percentiles {
-    /// For people.
+    /// Formats the percentiles as text.
     pub fn words(&self) -> String {
         format!("p50 {:.2} ms, p99 {:.2} ms, p99.9 {:.2} ms, max {:.2} ms", self.p50, self.p99, self.p999, self.max)
     }

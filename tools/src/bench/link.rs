@@ -1,6 +1,6 @@
-//! A connection that never blocks, and frames written where they leave from.
+//! A non-blocking client connection that encodes frames directly into its send buffer.
 //!
-//! What always holds: a frame's length is checked before memory is taken for it.
+//! Invariant: a frame's length is checked before memory is allocated for it.
 
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
@@ -13,16 +13,17 @@ use socket2::{Domain, Socket, Type};
 
 use super::wire::{Id, Malformed};
 
-/// What a kernel keeps for who sends grows with the segments, and those of loopback have 64 KiB: megabytes for who reads nothing.
+/// Segment and receive buffer sizes that imitate a remote peer. The kernel's send buffer grows with the segment size,
+/// which is 64 KiB on loopback, so it would otherwise hold megabytes for a stalled reader.
 const FAR_SEGMENT_BYTES: u32 = 1400;
 const FAR_RECEIVE_BYTES: usize = 4 << 10;
 
-/// A connection: bytes in, bytes out, frames between.
+/// A connection with its input and output buffers.
 pub struct Link {
     stream: TcpStream,
     /// Frames received.
     pub inbox: Inbox,
-    /// Frames to go.
+    /// Frames to send.
     pub outbox: Outbox,
 }
 
@@ -35,8 +36,8 @@ impl Link {
         Ok(Link { stream, inbox: Inbox::default(), outbox: Outbox::default() })
     }
 
-    /// Begins to connect, from this address of the machine if one is given. It stands once something could be written. `far`: kernels keep as
-    /// little for it as for somebody behind a network.
+    /// Starts a non-blocking connect, from `from` if given. The connection is established once it is writable. With
+    /// `far`, the kernel buffers as little as for a remote peer.
     pub fn begin(addr: SocketAddr, from: Option<IpAddr>, far: bool) -> io::Result<Link> {
         let socket = Socket::new(Domain::for_address(addr), Type::STREAM, None)?;
         socket.set_nonblocking(true)?;
@@ -62,24 +63,25 @@ impl Link {
         &self.stream
     }
 
-    /// Reads once; 0 when nothing was there. The peer's end is an error.
+    /// Reads once, and returns 0 if no data was available. End of stream is an error.
     pub fn receive(&mut self) -> io::Result<usize> {
         self.inbox.receive(&mut self.stream)
     }
 
-    /// The same into an inbox that many connections share: this one's keeps only what is left between two reads.
+    /// Like `receive`, but reads into an inbox shared by many connections. This connection's own inbox keeps only the
+    /// remainder between reads.
     pub fn receive_in(&mut self, shared: &mut Inbox) -> io::Result<usize> {
         self.inbox.hand_over(shared);
         shared.receive(&mut self.stream)
     }
 
-    /// Writes what the socket takes; `false` when some is left.
+    /// Writes as much as the socket accepts. Returns `false` if data remains.
     pub fn flush(&mut self) -> io::Result<bool> {
         self.outbox.flush(&mut self.stream)
     }
 }
 
-/// Bytes received and not yet looked at.
+/// Buffer of received bytes that are not parsed yet.
 #[derive(Default)]
 pub struct Inbox {
     buffer: Vec<u8>,
@@ -87,9 +89,9 @@ pub struct Inbox {
     end: usize,
 }
 
-/// Room an inbox begins with: most reads of a quiet connection fit.
+/// Initial inbox size, which fits most reads of a quiet connection.
 const INBOX_BYTES: usize = 8 << 10;
-/// An inbox that reads fill grows up to this (and to the largest frame).
+/// Inbox size for a busy connection. It grows further to fit a larger frame.
 const INBOX_BYTES_BUSY: usize = 256 << 10;
 
 impl Inbox {
@@ -129,7 +131,7 @@ impl Inbox {
         }
     }
 
-    /// Moves what is left to an inbox that has nothing.
+    /// Moves the unparsed bytes to an empty inbox.
     pub fn hand_over(&mut self, other: &mut Inbox) {
         let left = &self.buffer[self.start..self.end];
         if other.buffer.len() < left.len() {
@@ -145,7 +147,7 @@ impl Inbox {
         Some(u32::from_le_bytes(*prefix) as usize + 4)
     }
 
-    /// The next whole frame: its header and where its body lies (see [`Inbox::body`]).
+    /// Returns the header and the body range of the next complete frame (see [`Inbox::body`]).
     pub fn next_frame(&mut self) -> Result<Option<(Header, Range<usize>)>, Malformed> {
         let Some(length) = self.frame_length() else { return Ok(None) };
         if !(HEADER_BYTES..=SERVER_FRAME_BYTES_MAX).contains(&length) {
@@ -169,13 +171,13 @@ impl Inbox {
         Ok(Some((header, at + HEADER_BYTES..at + length)))
     }
 
-    /// The body at a place [`Inbox::next_frame`] gave; valid until the next read.
+    /// Returns the body at a range from [`Inbox::next_frame`]. The range is valid until the next read.
     pub fn body(&self, at: Range<usize>) -> &[u8] {
         &self.buffer[at]
     }
 }
 
-/// Bytes to go.
+/// Buffer of bytes to send.
 #[derive(Default)]
 pub struct Outbox {
     buffer: Vec<u8>,
@@ -246,7 +248,7 @@ pub const KIND_TEXT: u8 = 1;
 /// Two ids with tag and length, and the kind.
 const OUTGOING_FIXED_BYTES: usize = 18 + 18 + 2;
 
-/// Most bytes a message adds to a send frame.
+/// Returns an upper bound on the bytes that a message adds to a send frame.
 pub fn outgoing_bytes_max(content: usize) -> usize {
     // Its own tag and length (a length below 2 MiB takes 3 bytes), the fixed part, content's tag and length.
     4 + OUTGOING_FIXED_BYTES + 4 + content

@@ -1,4 +1,4 @@
-//! Dev nodes for as long as this process lives: stopped at its end, and on Ctrl-C.
+//! Dev nodes tied to this process: they are stopped when it ends, and on Ctrl-C.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -13,67 +13,67 @@ use super::child::{ChildNode, Setting, free_port};
 use super::nodes::{self, Wanted};
 use super::ports::Ports;
 
-/// What the shell calls a program that Ctrl-C ended.
+/// The shell's exit code for a program ended by Ctrl-C.
 const EXIT_INTERRUPTED: i32 = 130;
 
-/// How many nodes and clusters of this process are running: who stops the last one ends the process.
+/// Number of running nodes and clusters. The signal handler that stops the last one exits the process.
 static RUNNING: AtomicUsize = AtomicUsize::new(0);
 
-/// A node that runs beside this process.
+/// A node that runs as a child of this process.
 pub struct LocalNode {
     /// Its client port.
     pub listen: SocketAddr,
     /// Its HTTP port.
     pub http: SocketAddr,
-    /// Where its data lies.
+    /// Its data directory.
     pub data_dir: PathBuf,
-    /// Its process.
+    /// Its process id.
     pub pid: u32,
     beside: Beside,
 }
 
-/// The nodes of a cluster that run beside this process, in a temporary directory.
+/// A cluster of child processes in a temporary directory.
 pub struct LocalCluster {
-    /// In the order of their numbers.
+    /// The nodes, in id order.
     pub nodes: Vec<LocalAddress>,
-    /// Gateways of their own beside them.
+    /// Standalone gateways.
     pub gateways: Vec<LocalAddress>,
-    /// Where the keys are that all have.
+    /// The directory with the keys that all nodes share.
     pub data_dir: PathBuf,
     _beside: Beside,
 }
 
-/// How one of several nodes is reached.
+/// Addresses and process id of one node or gateway.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalAddress {
     /// Its client port.
     pub listen: SocketAddr,
     /// Its HTTP port.
     pub http: SocketAddr,
-    /// Its process.
+    /// Its process id.
     pub pid: u32,
 }
 
-/// Processes that go with this one.
+/// Child processes that end with this one.
 struct Beside {
     running: Arc<Mutex<Option<Running>>>,
-    /// Nothing is left to do but to run: being stopped is then no failure.
+    /// Set when the only remaining job is to keep running, so that being stopped is not a failure.
     idle: Arc<AtomicBool>,
 }
 
 struct Running {
     nodes: Vec<ChildNode>,
-    // Goes after the nodes.
+    // Dropped after the nodes.
     _temporary: Option<TempDir>,
 }
 
 impl LocalNode {
-    /// Starts one, in a temporary directory unless one is given, on these ports where they are free.
+    /// Starts a node, in a temporary directory unless one is given. Uses the given ports if they are free.
     pub fn start(data_dir: Option<&Path>, port: Option<u16>, http_port: Option<u16>) -> anyhow::Result<LocalNode> {
         LocalNode::start_with(data_dir, port, http_port, &[], &[])
     }
 
-    /// The same, with other settings than a dev node has, and more arguments.
+    /// Like `start`, with extra settings and arguments.
     pub fn start_with(
         data_dir: Option<&Path>,
         port: Option<u16>,
@@ -96,18 +96,18 @@ impl LocalNode {
         Ok(LocalNode { listen, http, data_dir, pid, beside })
     }
 
-    /// Stops it: what is in flight is finished.
+    /// Shuts the node down gracefully.
     pub fn drain(self) -> anyhow::Result<()> {
         drain(&self.beside.running)
     }
 
-    /// Leaves it running until a signal ends it and this process; fails when it ends by itself.
+    /// Keeps the node running until a signal ends both it and this process. Fails if the node exits by itself.
     pub fn wait(&self) -> anyhow::Result<()> {
         self.beside.idle.store(true, Ordering::Relaxed);
         loop {
             std::thread::sleep(std::time::Duration::from_millis(200));
             let mut running = self.beside.running.lock().unwrap_or_else(PoisonError::into_inner);
-            // None: a signal has come, and the thread it woke ends this process.
+            // `None` means that a signal arrived, and its handler thread will exit this process.
             for node in running.iter_mut().flat_map(|running| &mut running.nodes) {
                 if let Some(status) = node.ended()? {
                     anyhow::bail!("the server ended with {status}");
@@ -118,8 +118,8 @@ impl LocalNode {
 }
 
 impl LocalCluster {
-    /// Starts so many nodes with so many shards, each with these arguments besides, and waits until all are ready. Unless those say otherwise
-    /// they are set as nodes should be that share a virtual machine: each with its part of the cores, and without huge pages.
+    /// Starts a cluster, passing `arguments` to each node, and waits until all nodes are ready. Unless overridden, they
+    /// are configured for sharing a virtual machine: each gets its share of the cores and no huge pages.
     pub fn start(nodes: u16, shards: u16, arguments: &[String]) -> anyhow::Result<LocalCluster> {
         let workers = (std::thread::available_parallelism()?.get() / usize::from(nodes)).max(1);
         let sharing =
@@ -127,7 +127,7 @@ impl LocalCluster {
         LocalCluster::start_with_gateways(nodes, 0, shards, &[&sharing, arguments].concat())
     }
 
-    /// The same with gateways of their own, which have these arguments too.
+    /// Starts a cluster with standalone gateways, which also get `arguments`.
     pub fn start_with_gateways(
         nodes: u16,
         gateways: u16,
@@ -208,7 +208,7 @@ impl Beside {
 
 impl Drop for Beside {
     fn drop(&mut self) {
-        // Killed, not drained: whoever wants more calls `drain`.
+        // This kills the nodes. Call `drain` for a graceful shutdown.
         if self.running.lock().unwrap_or_else(PoisonError::into_inner).take().is_some() {
             RUNNING.fetch_sub(1, Ordering::SeqCst);
         }

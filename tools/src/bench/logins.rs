@@ -1,7 +1,8 @@
-//! `skein bench logins`: more people sign in at once than passwords can be checked, and others go on writing to each other.
+//! `skein bench logins`: offers more logins than password hashing can handle, while other users exchange messages.
 //!
-//! What always holds: logins come at their times whatever the server does; each is answered with a session or with when to come again, and
-//! anything else is a fault; a turn without logins begins when the last one is answered; the messages are checked as in `bench send`.
+//! Invariants: logins arrive on schedule, regardless of the server. Each must be answered with a session or a retry
+//! delay; anything else is a fault. A turn without logins starts once the last login is answered. Messages are checked
+//! as in `bench send`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,13 +24,14 @@ use crate::admin::connect;
 use crate::exit::{Failure, Outcome};
 use crate::output::Globals;
 
-/// p99 of the messages beside the logins, over those in between.
+/// Target for message p99 during logins, relative to p99 between them.
 const GATE_BESIDE: f64 = 1.3;
-/// Logins come over so many connections.
+/// Number of connections that carry logins.
 const CONNECTIONS: usize = 8;
-/// Of a server that is started for it. The queue is full all the time, however long it is; a short one is empty soon after a turn.
+/// Setting for a server that the benchmark starts. The queue is always full whatever its length, and a short one drains
+/// soon after a turn.
 const SHORT_QUEUE: &str = "limits.password_queue=8";
-/// How often it is looked whether a login is due.
+/// Polling interval for due logins.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 const PASSWORD: &str = "a password of the bench";
 
@@ -38,49 +40,49 @@ const PASSWORD: &str = "a password of the bench";
 #[command(after_help = "Examples:\n  skein bench logins --rate 1000 --beside 1000 -o json\n\n\
     Exit code 5: a login was answered with neither a session nor `busy`, or a message was lost, repeated or out of order.")]
 pub struct Args {
-    /// Logins a second, open loop
+    /// Logins per second (open loop)
     #[arg(long, default_value_t = 1000.0)]
     rate: f64,
-    /// Messages a second between others
+    /// Messages per second between other users
     #[arg(long, default_value_t = 1000.0)]
     beside: f64,
-    /// Seconds measured with logins, and as many without, in turns
+    /// Seconds to measure with logins, and again without, in alternating turns
     #[arg(long, default_value_t = 36.0)]
     seconds: f64,
     #[command(flatten)]
     target: TargetArgs,
 }
 
-/// What became of the logins.
+/// Outcomes of the logins.
 #[derive(Default)]
 struct Answers {
     signed_in: Latency,
     busy: u64,
     others: u64,
     turns: usize,
-    /// Of all turns with logins.
+    /// Total duration of the turns with logins.
     measured_ns: u64,
 }
 
-/// What is told.
+/// The results.
 #[derive(Clone, Debug, Serialize)]
 struct Report {
     offered_per_s: f64,
     signed_in_per_s: f64,
-    /// From the moment a login was due until its session was there.
+    /// Latency from when a login was due until its session was returned.
     signed_in_ms: Percentiles,
-    /// Told to come again later.
+    /// Logins refused with a retry delay.
     busy: u64,
-    /// Answered in any other way.
+    /// Logins that failed in any other way.
     others: u64,
-    /// With logins, and as many without.
+    /// Number of turns with logins. There are as many without.
     turns: usize,
-    /// Of all turns together.
+    /// Message latency across all turns.
     beside: BesideReport,
     gates: Vec<Gate>,
 }
 
-/// Runs it.
+/// Runs the benchmark.
 pub fn run(args: &Args, globals: &Globals) -> Outcome {
     if [args.rate, args.beside, args.seconds].iter().any(|figure| !(figure.is_finite() && *figure > 0.0)) {
         return Err(Failure::Usage("--rate, --beside and --seconds must be above 0".into()));
@@ -92,7 +94,7 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     eprintln!("bench: {} messages/s between two, and in turns {} logins/s beside them", args.beside, args.rate);
     let answers = Arc::new(Mutex::new(Answers::default()));
     let beside = on_and_off((args.beside, args.seconds), &target, &target.servers(&server)?, |window| {
-        // Who signs in does so from another machine.
+        // Run at idle priority: real logins would come from other machines.
         fanout::run_when_idle();
         runtime.block_on(sign_in(&connections, &name, args.rate, window, &answers));
         Ok(())
@@ -100,7 +102,7 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     tell(&report(args, &answers.lock(), beside), globals.output)
 }
 
-/// Somebody new who has a password; and where the server is.
+/// Registers a new user with a password. Returns the name and the server address.
 async fn register(target: &Target) -> Result<(Arc<str>, String), Failure> {
     let (_, server) = connect(&target.admin, &target.globals).await?;
     let (connection, _) = Connection::connect(&server, Options::default()).await?;

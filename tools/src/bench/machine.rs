@@ -1,31 +1,33 @@
-//! What the machine takes for the little things of which every message is made. Two machines, or two hours of a virtual one, differ tenfold in them, and
-//! with them in every figure that is a time.
+//! Microbenchmarks of the machine: system calls, page faults and memory loads.
+//!
+//! These costs differ tenfold between machines, or from hour to hour on a virtual machine, and every timing result
+//! varies with them.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-/// Places that are looked at one after another: more than any cache holds.
+/// Length of the pointer-chasing array; larger than any cache.
 const PLACES: usize = 1 << 24;
-/// Looks, and calls, that are timed.
+/// Number of timed loads and system calls.
 const LOOKS: u32 = 100_000;
-/// Places of a page.
+/// Array elements per page.
 const PAGE_PLACES: usize = 4096 / size_of::<u32>();
 
-/// Nanoseconds of each, alone.
+/// Cost of each operation in isolation, in nanoseconds.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Machine {
-    /// Asking the kernel for next to nothing.
+    /// A trivial system call.
     pub system_call_ns: f64,
-    /// Touching a page of 4 KiB that nobody had before.
+    /// First touch of a new 4 KiB page.
     pub fresh_page_ns: f64,
-    /// Reading from memory what the next read depends on.
+    /// A memory load that the next load depends on.
     pub memory_load_ns: f64,
 }
 
 impl Machine {
-    /// Measures for some tenths of a second.
+    /// Takes the measurements, in a few tenths of a second.
     pub fn measure() -> Machine {
         let calls = timed(|| {
             (0..LOOKS).for_each(|_| {
@@ -45,15 +47,15 @@ impl Machine {
         }
     }
 
-    /// For people.
+    /// Formats the results as text.
     pub fn words(&self) -> String {
         let Machine { system_call_ns: call, fresh_page_ns: page, memory_load_ns: load } = self;
         format!("a system call {call:.0} ns, a fresh page {page:.0} ns, a load from memory {load:.0} ns")
     }
 }
 
-/// Has each place name another one, so that following them comes to all before it comes back: a linear congruential generator modulo a power of two
-/// does so when its increment is odd and its factor is one more than a multiple of four (Hull and Dobell, 1962).
+/// Links all elements into a single cycle. A linear congruential generator modulo a power of two has full period if its
+/// increment is odd and its multiplier is one more than a multiple of four (Hull and Dobell, 1962).
 fn lead_on(places: &mut [u32]) {
     for (place, at) in places.iter_mut().zip(0u32..) {
         *place = at.wrapping_mul(1_664_525).wrapping_add(1_013_904_223) % PLACES as u32;

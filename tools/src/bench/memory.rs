@@ -1,6 +1,6 @@
-//! Memory of processes, from /proc, and what grows with a number of something.
+//! Process memory from /proc, and a linear fit to estimate the cost per item.
 
-/// Bytes of a process that are in memory now; none where the system does not tell.
+/// Returns a process's resident bytes, or `None` if the system does not provide them.
 pub fn resident_bytes(pid: u32) -> Option<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
@@ -8,7 +8,7 @@ pub fn resident_bytes(pid: u32) -> Option<u64> {
     Some(kib << 10)
 }
 
-/// By how much the second figure grows when the first grows by one: the slope of the line that fits best.
+/// Returns the slope of the least-squares line through the points.
 pub fn slope(points: &[(u64, u64)]) -> f64 {
     let count = points.len() as f64;
     let mean = |of: fn(&(u64, u64)) -> u64| points.iter().map(|point| of(point) as f64).sum::<f64>() / count;

@@ -1,7 +1,7 @@
-//! `skein bench`: measurements with the checker on.
+//! `skein bench`: benchmarks that also check correctness.
 //!
-//! The generator shares its machine with the server it measures, so what it costs counts: one thread a process,
-//! frames read where they lie ([`link`], [`wire`]), one wake-up for whatever is there ([`poll`]).
+//! The load generator shares its machine with the server, so its own cost matters. It uses one thread per process,
+//! parses frames in place ([`link`], [`wire`]) and handles all ready sockets in one wakeup ([`poll`]).
 
 use clap::{Args as ClapArgs, Subcommand};
 
@@ -59,36 +59,40 @@ pub struct Args {
 
 #[derive(Subcommand)]
 enum What {
-    /// Send and receive messages, every one checked for order, loss and duplicates
+    /// Measure send throughput and latency
+    ///
+    /// Every message is checked for order, loss and duplicates.
     Send(send::Args),
-    /// What sealing, merging and checkpointing do to the latency of sends
+    /// Measure how sealing, merging and checkpointing affect send latency
     Background(background::Args),
-    /// What it costs that every message is on several nodes
+    /// Measure the cost of replication
     Replication(replication::Args),
-    /// Messages to one group with thousands of connected members, every delivery checked
+    /// Measure delivery to a group with thousands of connected members
+    ///
+    /// Every delivery is checked.
     Fanout(fanout::Args),
-    /// What a connection costs that says nothing
+    /// Measure the cost of idle connections
     Connections(connections::Args),
-    /// What it costs to connect and be brought up to date
+    /// Measure the cost of connecting and catching up
     Attach(attach::Args),
-    /// A device with thousands of conversations that was away catches up
+    /// Measure the catch-up of an offline device with thousands of conversations
     Sync(sync::Args),
-    /// A gateway dies, and all its clients come back at once
+    /// Kill a gateway and measure the reconnect storm
     Reconnect(reconnect::Args),
-    /// More people sign in than passwords can be checked, and others go on writing
+    /// Measure message latency while logins overload password hashing
     Logins(logins::Args),
-    /// One of the processes that `bench replication` measures its floor with
+    /// Helper process for the baseline of `bench replication`
     #[command(hide = true)]
     Echo(quorum_floor::Args),
-    /// The receiving half of `bench send`, which starts it
+    /// Receiver process of `bench send`
     #[command(hide = true)]
     Receive,
-    /// One of the processes that hold a crowd's connections
+    /// Worker process that holds a crowd's connections
     #[command(hide = true)]
     Crowd,
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: Args, globals: &Globals) -> Outcome {
     match args.what {
         What::Send(args) => send::run(&args, globals),

@@ -1,9 +1,9 @@
-//! The nodes of a dev cluster on this machine: their directories, addresses and keys, beside each other in one directory.
+//! Sets up a local dev cluster: its nodes' directories, addresses and keys, all under one directory.
 //!
 //! ```text
-//! DIR/keys/token.pem, admin.pem     of all of them: a token of one is good at every other
-//! DIR/node-1, node-2, ...           their data directories
-//! DIR/ca, DIR/tls/node-1, ...       their authority and certificates, if they speak TLS to each other
+//! DIR/keys/token.pem, admin.pem     shared keys: a token from one node is valid on all
+//! DIR/node-1, node-2, ...           data directories
+//! DIR/ca, DIR/tls/node-1, ...       certificate authority and certificates, if the nodes use TLS
 //! ```
 
 use std::net::SocketAddr;
@@ -20,37 +20,37 @@ use sequencer::Level;
 use super::child::{ChildNode, Setting, free_port};
 use super::ports::{Listener, Ports};
 
-/// Nobody renews the certificates of a cluster to try things on.
+/// Long enough that a dev cluster's certificates never need renewal.
 const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// A node that can be started.
 #[derive(Clone, Debug)]
 pub struct ClusterChild {
-    /// Its number in the cluster.
+    /// Its node id.
     pub node: NodeId,
-    /// Where its data lies.
+    /// Its data directory.
     pub data_dir: PathBuf,
-    /// Where clients connect.
+    /// Listen address for clients.
     pub listen: SocketAddr,
-    /// Where health answers.
+    /// Listen address for health checks.
     pub http: SocketAddr,
-    /// Where the others reach it.
+    /// Listen address for other nodes.
     pub peers: SocketAddr,
     arguments: Vec<String>,
 }
 
-/// What cluster is wanted.
+/// Specification of a cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Wanted {
-    /// How many nodes.
+    /// Number of nodes.
     pub nodes: u16,
-    /// How many shards, if it is new.
+    /// Number of shards in a new cluster.
     pub shards: u16,
     /// The format level, if it is new.
     pub level: Level,
     /// The ports it listens on.
     pub ports: Ports,
-    /// Where each node listens for the others, by its place; `None`: on loopback.
+    /// Maps a node's index to its listen address for peers. `None` uses loopback.
     pub peers: Option<fn(u16) -> SocketAddr>,
 }
 
@@ -61,15 +61,15 @@ impl Wanted {
     }
 }
 
-/// How a node finds another one: by the two numbers, and where the other listens.
+/// Returns the address at which one node reaches another, given both node ids and the other's listen address.
 pub type Finds<'a> = dyn Fn(u64, u64, SocketAddr) -> anyhow::Result<SocketAddr> + 'a;
 
-/// Makes the directories of a cluster's nodes, or finds them.
+/// Creates or finds the directories of a cluster's nodes.
 pub fn prepare(dir: &Path, wanted: Wanted) -> anyhow::Result<Vec<ClusterChild>> {
     prepare_with(dir, wanted, &|_, _, address| Ok(address))
 }
 
-/// The same of nodes that do not find each other where they listen.
+/// Like `prepare`, for nodes that reach each other at addresses other than their listen addresses.
 pub fn prepare_with(dir: &Path, wanted: Wanted, finds: &Finds<'_>) -> anyhow::Result<Vec<ClusterChild>> {
     let Wanted { nodes: count, shards, level, ports, peers } = wanted;
     logstore::io::private::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
@@ -86,7 +86,7 @@ pub fn prepare_with(dir: &Path, wanted: Wanted, finds: &Finds<'_>) -> anyhow::Re
         }
     };
     let now = humantime::format_rfc3339_seconds(std::time::SystemTime::now()).to_string();
-    // The first one's last: while it says nothing, another attempt makes a new plan.
+    // Write node 1 last: until its cluster file exists, a retry makes a new plan.
     let children = (0..count).rev().map(|at| {
         let one = &plan.nodes[usize::from(at)];
         let data_dir = dir_of(one.node.0);
@@ -105,7 +105,7 @@ pub fn prepare_with(dir: &Path, wanted: Wanted, finds: &Finds<'_>) -> anyhow::Re
     Ok(children)
 }
 
-/// A node that is in no cluster, with its keys beside it: gateways may follow it all the same.
+/// Prepares a single node with its keys. It is in no cluster, but gateways can still follow it.
 pub fn prepare_alone(dir: &Path, shards: u16) -> anyhow::Result<ClusterChild> {
     gateway::node::create_dev_keys(dir)?;
     let (listen, http) = (free_port(None)?, free_port(None)?);
@@ -115,7 +115,7 @@ pub fn prepare_alone(dir: &Path, shards: u16) -> anyhow::Result<ClusterChild> {
     Ok(child)
 }
 
-/// Where the keys are that all nodes of a directory have.
+/// Returns the arguments that point a node at the shared keys.
 fn keys(dir: &Path) -> Vec<String> {
     arguments([
         ("auth.token_key_file", token_key_path(dir).display().to_string()),
@@ -123,7 +123,7 @@ fn keys(dir: &Path) -> Vec<String> {
     ])
 }
 
-/// Has nodes, and gateways, speak TLS to each other from now on, with certificates that are made where there are none.
+/// Enables TLS between nodes and gateways, creating any missing certificates.
 pub fn secure(dir: &Path, children: &mut [ClusterChild], gateways: &mut [GatewayChild]) -> anyhow::Result<()> {
     let (ca_dir, now) = (dir.join("ca"), SystemTime::now());
     let ca = if ca_dir.exists() { ClusterCa::open(&ca_dir)? } else { ClusterCa::create(&ca_dir, now)? };
@@ -146,7 +146,7 @@ pub fn secure(dir: &Path, children: &mut [ClusterChild], gateways: &mut [Gateway
     Ok(())
 }
 
-/// The plan as one of its nodes has it.
+/// Returns the plan with the peer addresses as `node` sees them.
 fn seen_by(plan: &ClusterFile, node: NodeId, finds: &Finds<'_>) -> anyhow::Result<ClusterFile> {
     let mut seen = plan.clone();
     for other in seen.nodes.iter_mut().filter(|other| other.node != node) {
@@ -156,19 +156,19 @@ fn seen_by(plan: &ClusterFile, node: NodeId, finds: &Finds<'_>) -> anyhow::Resul
     Ok(seen)
 }
 
-/// Gateways of their own, beside the nodes of a cluster.
+/// A standalone gateway that can be started.
 pub struct GatewayChild {
-    /// Where clients connect.
+    /// Listen address for clients.
     pub listen: SocketAddr,
-    /// Where health answers.
+    /// Listen address for health checks.
     pub http: SocketAddr,
-    /// Its words are in a `.log` file beside it.
+    /// Its directory. Its output goes to a `.log` file next to it.
     pub dir: PathBuf,
     cores: String,
     arguments: Vec<String>,
 }
 
-/// Has every node take gateways, and places so many of them; with none, nodes take none.
+/// Prepares `count` gateways and makes every node accept them. Does nothing if `count` is 0.
 pub fn place_gateways(
     dir: &Path,
     nodes: &mut [ClusterChild],
@@ -178,7 +178,7 @@ pub fn place_gateways(
     place_gateways_with(dir, nodes, count, ports, &|at| ports.of_node(at, Listener::Gateways))
 }
 
-/// The same of nodes that say by their place where they take gateways.
+/// Like `place_gateways`, with `takes` mapping a node's index to its listen address for gateways.
 pub fn place_gateways_with(
     dir: &Path,
     nodes: &mut [ClusterChild],
@@ -209,7 +209,7 @@ pub fn place_gateways_with(
 }
 
 impl GatewayChild {
-    /// Starts it with these arguments besides, and does not wait: it is ready when a core answers.
+    /// Starts the gateway with extra arguments, without waiting. It becomes ready when a core answers.
     pub fn spawn(&self, arguments: &[String]) -> anyhow::Result<ChildNode> {
         self.spawn_binary(None, arguments)
     }
@@ -222,18 +222,18 @@ impl GatewayChild {
     }
 }
 
-/// Keys of a configuration, and their values, as a command line has them.
+/// Converts configuration keys and values into `--set` arguments.
 pub fn arguments<const N: usize>(settings: [(&str, String); N]) -> Vec<String> {
     settings.into_iter().flat_map(|(key, value)| ["--set".to_owned(), format!("{key}={value}")]).collect()
 }
 
 impl ClusterChild {
-    /// Keys of its configuration.
+    /// Adds configuration settings.
     fn set<const N: usize>(&mut self, settings: [(&str, String); N]) {
         self.arguments.extend(arguments(settings));
     }
 
-    /// Starts it, and does not wait: it is ready when a majority is there.
+    /// Starts the node without waiting. It becomes ready once a majority is running.
     pub fn spawn(&self, settings: &[Setting], arguments: &[String]) -> anyhow::Result<ChildNode> {
         self.spawn_binary(None, settings, arguments)
     }
@@ -262,7 +262,7 @@ pub fn start_all(
     Ok(nodes)
 }
 
-/// Stops nodes, all at once: the last ones alone could acknowledge nothing any more.
+/// Stops all nodes concurrently, because the last ones could not acknowledge anything on their own.
 pub fn drain_all(nodes: Vec<ChildNode>) -> anyhow::Result<()> {
     let stopping: Vec<_> = nodes.into_iter().map(|node| std::thread::spawn(move || node.drain())).collect();
     for stopped in stopping {

@@ -10,12 +10,12 @@ use super::child::get;
 pub struct Page(BTreeMap<String, f64>);
 
 impl Page {
-    /// As of now; empty where there is no such page.
+    /// Scrapes a node. Returns an empty page on failure.
     pub fn of(http: SocketAddr) -> Page {
         Page::ask(http).unwrap_or_default()
     }
 
-    /// The same; fails where it is empty.
+    /// Scrapes a node, or returns the error.
     pub fn ask(http: SocketAddr) -> anyhow::Result<Page> {
         Ok(Page::parse(&get(http, "/metrics")?.body))
     }
@@ -51,7 +51,7 @@ impl Page {
         self.0.get(name).copied()
     }
 
-    /// Adds by how much each value grew between two looks.
+    /// Adds the growth of each value between two scrapes.
     pub fn add_growth(&mut self, before: &Page, after: &Page) {
         for (name, value) in &after.0 {
             *self.0.entry(name.clone()).or_insert(0.0) += value - before.get(name).unwrap_or(0.0);
@@ -63,7 +63,7 @@ impl Page {
         Some(self.get(name)? - before.get(name).unwrap_or(0.0))
     }
 
-    /// What a histogram gained since `before`: how many values up to each bound, and above the bound before it.
+    /// Returns a histogram's growth since `before`, as non-cumulative (upper bound, count) pairs.
     pub fn histogram_since(&self, before: &Page, name: &str) -> Vec<(f64, f64)> {
         let prefix = format!("{name}_bucket{{le=\"");
         let bound = |key: &str| key.strip_prefix(&prefix)?.strip_suffix("\"}")?.parse::<f64>().ok();

@@ -1,6 +1,6 @@
-//! Readiness of many sockets on one thread, and a timer finer than a millisecond.
+//! Readiness polling for many sockets on one thread, with a sub-millisecond timer.
 //!
-//! Level-triggered: one read a wake-up is enough, what it left over wakes again.
+//! Polling is level-triggered, so one read per wakeup is enough: unread data causes another wakeup.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -12,9 +12,9 @@ use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
 };
 
-/// Tokens are the caller's; this one is the timer's.
+/// Token reserved for the timer. All others belong to the caller.
 const TIMER: u64 = u64::MAX;
-/// Events taken at once.
+/// Maximum events per wait.
 const EVENTS: usize = 1024;
 /// A wait this long or longer needs no fine timer: epoll counts in milliseconds.
 const COARSE: Duration = Duration::from_millis(20);
@@ -40,7 +40,7 @@ impl Poller {
         Ok(epoll::add(&self.epoll, socket, EventData::new_u64(token as u64), EventFlags::IN)?)
     }
 
-    /// Also watches for room to write, or no longer.
+    /// Turns polling for writability on or off.
     pub fn watch_writing(&self, socket: impl AsFd, token: usize, on: bool) -> io::Result<()> {
         let flags = if on { EventFlags::IN | EventFlags::OUT } else { EventFlags::IN };
         Ok(epoll::modify(&self.epoll, socket, EventData::new_u64(token as u64), flags)?)
@@ -64,7 +64,7 @@ impl Poller {
         Ok(())
     }
 
-    /// Sets the timer for a short wait, else stops it; gives the limit for epoll itself.
+    /// Arms the timer for a short wait, or disarms it. Returns the timeout for epoll itself.
     fn arm(&mut self, timeout: Duration) -> io::Result<Timespec> {
         let fine = !timeout.is_zero() && timeout < COARSE;
         if fine || self.armed {

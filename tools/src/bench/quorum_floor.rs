@@ -1,12 +1,16 @@
-//! What three processes on this machine can do at least: the first echoes what it is sent once it and one of the others have synced it.
-//! No order, no state, no clients to tell: a cluster cannot be faster, and figures of one say little without it.
+//! Baseline for replication: three bare processes, of which the first echoes each message once it and one other have
+//! synced it.
+//!
+//! They do no ordering, keep no state and notify no clients. A cluster cannot be faster, so its results are compared
+//! with this.
 //!
 //! ```text
 //!   this process --messages--> first --the same bytes--> second, third
 //!   this process <--echo------ first <--bytes synced----
 //! ```
 //!
-//! What always holds: nothing is echoed that two have not synced; what arrives during a sync goes with the next one, as in the journal.
+//! Invariants: nothing is echoed before two processes have synced it. Data that arrives during a sync joins the next
+//! one, as in the journal.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -24,46 +28,46 @@ use super::disk_syncs::{self, SyncsUpto};
 use super::latency::{Latency, Percentiles};
 use super::poll::monotonic_ns;
 
-/// As large as a message of the bench is in the log; begins with the moment it was due.
+/// The size of a benchmark message in the log. Each message starts with its due time.
 const MESSAGE_BYTES: usize = 256;
-/// Written and synced at once.
+/// Maximum bytes per write and sync.
 const BLOCK_BYTES: usize = 256 << 10;
-/// The file that is written again and again.
+/// Size of the file that is overwritten repeatedly.
 const FILE_BYTES: u64 = 64 << 20;
-/// Messages due since the last look leave together, as those of the bench do.
+/// Send interval. Messages that became due in it are sent together, as in the benchmark.
 const TICK: Duration = Duration::from_micros(100);
-/// An echo that takes longer will not come.
+/// Timeout for an echo.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Arguments of one of the processes.
 #[derive(ClapArgs, Clone, Debug)]
 pub struct Args {
-    /// Where it writes
+    /// File to write to
     #[arg(long)]
     file: PathBuf,
-    /// The others, if it is the first
+    /// Addresses of the other processes, if this is the first
     #[arg(long)]
     peer: Vec<SocketAddr>,
 }
 
-/// What they did.
+/// Results of the baseline.
 pub struct Floor {
-    /// From the moment each message was due until its echo came.
+    /// Latency from each message's due time to its echo.
     pub ms: Percentiles,
-    /// Of all three.
+    /// Sync durations of all three processes.
     pub syncs: Vec<SyncsUpto>,
-    /// The share of the machine's time that its host kept from it meanwhile.
+    /// Share of CPU time that the hypervisor stole during the run.
     pub stolen: f64,
 }
 
-/// Messages at `rate` a second for so long through three processes that write in `dir`.
+/// Sends `rate` messages per second for `seconds` through three processes that write in `dir`.
 pub fn measure(dir: &Path, rate: f64, seconds: f64) -> anyhow::Result<Floor> {
     let others = [Echo::start(dir, 2, &[])?, Echo::start(dir, 3, &[])?];
     let first = Echo::start(dir, 1, &[others[0].address, others[1].address])?;
     let before = Stolen::now();
     let ms = echo(first.address, rate, seconds)?;
     let stolen = Stolen::now().share_since(before);
-    // With the connection they end, one after the other.
+    // Closing the connection ends them one after another.
     let mut times = Vec::new();
     for process in [first].into_iter().chain(others) {
         times.extend(process.syncs()?);
@@ -138,7 +142,7 @@ impl Echo {
         }
     }
 
-    /// How many of its syncs took how many nanoseconds; it says so when nobody wants anything of it any more.
+    /// Returns its sync durations as (ns, count) pairs, which it prints when its connection closes.
     fn syncs(mut self) -> anyhow::Result<Vec<(u64, u64)>> {
         let mut line = String::new();
         self.said.read_line(&mut line)?;
@@ -148,38 +152,39 @@ impl Echo {
 
 impl Drop for Echo {
     fn drop(&mut self) {
-        // It has ended, or is of no use any more.
+        // It has either exited or is no longer needed.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Runs one of them: says where it listens, removes its file, serves one connection, and says how long its syncs took. Ends with its stdin.
+/// Runs one process: prints its address, unlinks its file, serves one connection and prints its sync durations. Exits
+/// when stdin closes.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let file = Written::create(&args.file)?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     println!("{}", listener.local_addr()?);
     let path = args.file.clone();
     std::thread::spawn(move || {
-        // Whoever started it is gone, or wants it to go.
+        // Stdin closes when the parent exits or wants this process to stop.
         let _ = io::copy(&mut io::stdin(), &mut io::sink());
         let _ = std::fs::remove_file(path);
         std::process::exit(0);
     });
     let (stream, _) = listener.accept()?;
     stream.set_nodelay(true)?;
-    // The name is not needed any more, and nothing is left behind however it ends.
+    // Unlink the open file, so that nothing is left behind however the process ends.
     std::fs::remove_file(&args.file)?;
     let synced = if args.peer.is_empty() { follow(stream, file)? } else { lead(stream, file, &args.peer)? };
     println!("{}", serde_json::to_string(&synced.counts())?);
     Ok(())
 }
 
-/// Syncs what comes, and says how much.
+/// Syncs incoming data and acknowledges the number of bytes.
 fn follow(mut stream: TcpStream, mut file: Written) -> anyhow::Result<Latency> {
     let mut block = vec![0; BLOCK_BYTES];
     loop {
-        // The first one ends without having heard everything: its end may look like an error.
+        // The first process may exit with unread acks, which can look like an error here.
         let len = stream.read(&mut block).unwrap_or(0);
         if len == 0 {
             return Ok(file.synced);
@@ -191,7 +196,7 @@ fn follow(mut stream: TcpStream, mut file: Written) -> anyhow::Result<Latency> {
     }
 }
 
-/// Passes on what comes, syncs it, and echoes it when one of the others has it.
+/// Forwards incoming data, syncs it, and echoes it once one peer has synced it too.
 fn lead(mut stream: TcpStream, mut file: Written, peers: &[SocketAddr]) -> anyhow::Result<Latency> {
     let mut peers = peers.iter().map(|peer| Peer::connect(*peer)).collect::<io::Result<Vec<_>>>()?;
     let (mut block, mut total) = (vec![0; BLOCK_BYTES], 0);
@@ -214,7 +219,7 @@ fn lead(mut stream: TcpStream, mut file: Written, peers: &[SocketAddr]) -> anyho
     }
 }
 
-/// One of the others, as the first one sees it.
+/// The first process's connection to one of the others.
 struct Peer {
     stream: TcpStream,
     synced: u64,
@@ -225,12 +230,12 @@ impl Peer {
     fn connect(address: SocketAddr) -> io::Result<Peer> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
-        // The slower of two is not waited for: looked at in turn.
+        // Poll the peers in turn with a short timeout, so as not to wait for the slower one.
         stream.set_read_timeout(Some(TICK))?;
         Ok(Peer { stream, synced: 0, heard: Vec::new() })
     }
 
-    /// Takes what it has said, if anything.
+    /// Reads any pending acks.
     fn hear(&mut self) -> io::Result<()> {
         let mut bytes = [0; 512];
         match self.stream.read(&mut bytes) {
@@ -247,11 +252,11 @@ impl Peer {
     }
 }
 
-/// A file already written once: what a recycled journal file is.
+/// A prewritten file, like a recycled journal file.
 struct Written {
     file: File,
     at: u64,
-    /// How long each sync took, with the write before it.
+    /// Duration of each sync, including its write.
     synced: Latency,
 }
 
@@ -266,7 +271,7 @@ impl Written {
         Ok(Written { file, at: 0, synced: Latency::new() })
     }
 
-    /// Writes whole pages, and syncs.
+    /// Writes at the next page boundary and syncs.
     fn sync(&mut self, bytes: &[u8]) -> io::Result<()> {
         if self.at + BLOCK_BYTES as u64 > FILE_BYTES {
             self.at = 0;

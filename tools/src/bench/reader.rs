@@ -1,4 +1,4 @@
-//! Somebody with thousands of conversations, and those who write to him.
+//! A user with thousands of conversations, and the users who write to them.
 
 use super::accounts::{self, Account};
 use super::send::plan::{Pair, Texts, Window};
@@ -7,22 +7,22 @@ use super::send::setup::open_pairs;
 use super::target::Target;
 use crate::exit::Failure;
 
-/// Who write: a connection each.
+/// Number of writers, with one connection each.
 const WRITERS: usize = 20;
 
-/// A reader and his conversations.
+/// A reader and their conversations.
 pub struct Reader {
-    /// Where the server is.
+    /// The server's address.
     pub server: String,
-    /// Who reads.
+    /// The reader's account.
     pub account: Account,
-    /// His conversations: a 1:1 with each writer, and groups of two.
+    /// The reader's conversations: a 1:1 with each writer, plus groups of two.
     pub pairs: Vec<Pair>,
     writers: Vec<Account>,
 }
 
 impl Reader {
-    /// Opens so many conversations with him; nothing is written yet.
+    /// Creates the reader and its empty conversations.
     pub async fn create(target: &Target, conversations: usize) -> Result<Reader, Failure> {
         let names = (1..=WRITERS).map(|n| format!("bench-writer-{n}")).chain(["bench-reader".into()]);
         let (server, mut writers) =
@@ -32,7 +32,8 @@ impl Reader {
         Ok(Reader { server, account, pairs, writers })
     }
 
-    /// Has about so many messages written, the busiest conversations getting most; answers (how many, the last one's seq_id) of each.
+    /// Sends about `messages` messages, skewed towards the busiest conversations. Returns each conversation's count and
+    /// last seq_id.
     pub fn write(&self, target: &Target, messages: u64, rate: f64) -> Result<Vec<(u64, u64)>, Failure> {
         let (servers, texts) = (target.servers(&self.server)?, Texts::open(None)?);
         let load = Load { batch: 16, rate: Some(rate), window_frames: 1024 };

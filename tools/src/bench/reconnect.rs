@@ -1,10 +1,11 @@
-//! `skein bench reconnect`: a gateway dies, and all its clients come back to another one at once.
+//! `skein bench reconnect`: kills a gateway, whose clients all reconnect to another at once.
 //!
-//! They are members of one group to which somebody goes on writing, so the checker sees whether anybody misses anything or hears it in
-//! another order. Beside them others, who were at the living gateway all the time, write to each other as before: the storm is all that
-//! differs between those of their messages that are compared.
+//! The clients belong to one group that keeps receiving messages, so the checker detects loss or reordering. Other
+//! users, connected to the surviving gateway throughout, keep exchanging messages. Their latency is compared with and
+//! without the storm, all else being equal.
 //!
-//! A storm has so few of those that one stall of the disk is its p99. So there are several, each on processes that have not seen one yet.
+//! One storm covers so few of those messages that a single disk stall sets its p99. The benchmark therefore runs
+//! several storms, each on fresh processes.
 
 use std::time::Duration;
 
@@ -30,15 +31,15 @@ use super::verdict::Verdict;
 use crate::exit::{Failure, Outcome};
 use crate::output::Globals;
 
-/// Seconds from the gateway's death until all are caught up.
+/// Target for the seconds from the kill until all clients are caught up.
 const GATE_SECONDS: f64 = 15.0;
-/// Connect and attach, for a second of CPU.
+/// Target for connects and attaches per CPU second.
 const GATE_PER_CPU_S: f64 = 1000.0;
-/// p99 of those who stayed, during the storm over before and after it.
+/// Target for the unaffected users' p99 during the storm, relative to before and after it.
 const GATE_BESIDE: f64 = 2.0;
-/// So much of the measured time has passed when the gateway dies.
+/// Fraction of the measured time after which the gateway is killed.
 const DIES_AFTER: f64 = 0.25;
-/// From the last one's return until it is calm again.
+/// Time after the last reconnect until the system counts as calm again.
 const SETTLES_NS: u64 = 500_000_000;
 
 /// Arguments.
@@ -46,56 +47,56 @@ const SETTLES_NS: u64 = 500_000_000;
 #[command(after_help = "Examples:\n  skein bench reconnect --members 10000 -o json\n\n\
     Starts a core and two gateways of its own. Exit code 5: somebody missed a message, or heard one in another order.")]
 pub struct Args {
-    /// Clients of the gateway that dies
+    /// Number of clients on the gateway that is killed
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=99_999))]
     members: u32,
-    /// Milliseconds within which they come back
+    /// Clients reconnect within this many milliseconds
     #[arg(long, default_value_t = 1000)]
     within_ms: u64,
-    /// Messages a second to the group they are all in
+    /// Messages per second to the group that they are all in
     #[arg(long, default_value_t = 1.0)]
     rate: f64,
-    /// Messages a second between those who stay
+    /// Messages per second between users on the surviving gateway
     #[arg(long, default_value_t = 500.0)]
     beside: f64,
-    /// Storms, each with a core and gateways of its own
+    /// Number of storms, each with a fresh core and gateways
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     storms: u32,
-    /// Seconds measured for each; the gateway dies after a quarter of them
+    /// Seconds to measure per storm; the gateway is killed a quarter of the way in
     #[arg(long, default_value_t = 20.0)]
     seconds: f64,
-    /// Another setting of all three: KEY=VALUE
+    /// Extra configuration setting for the core and both gateways
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
 }
 
-/// What is told.
+/// The results.
 #[derive(Clone, Debug, Serialize)]
 struct Report {
     members: u32,
-    /// Seconds from the gateway's death until the last one was caught up, in the longest storm.
+    /// Seconds from the kill until the last client was caught up, in the longest storm.
     all_caught_up_s: f64,
-    /// From the moment each wanted to be back until it was caught up.
+    /// Latency from each client's scheduled reconnect until it was caught up.
     attach_ms: Percentiles,
-    /// For a second of CPU of the core and the living gateway, which do everything else in it, too.
+    /// Attaches per CPU second of the core and the surviving gateway, including their other work.
     attaches_per_cpu_s: f64,
     /// Messages to the group.
     sent: u64,
     deliveries: u64,
     #[serde(flatten)]
     verdict: Verdict,
-    /// Told again to who came back: allowed, the cursor may lag.
+    /// Records redelivered after a reconnect. This is allowed, because a cursor may lag.
     repeated: u64,
-    /// Those who stayed, of all storms together.
+    /// Latency of the unaffected users, across all storms.
     stayed: BesideReport,
-    /// And of each.
+    /// The same for each storm.
     stayed_by_storm: Vec<BesideReport>,
-    /// Of the cores' journals, in the storms and around them.
+    /// Journal syncs of the cores, during and around the storms.
     syncs: Vec<SyncsUpto>,
     gates: Vec<Gate>,
 }
 
-/// What the storms so far have come to.
+/// Accumulated results of the storms so far.
 #[derive(Default)]
 struct Storms {
     longest: Duration,
@@ -106,11 +107,11 @@ struct Storms {
     repeated: u64,
     verdict: Verdict,
     stayed: Vec<Beside>,
-    /// By how much the counters of cores grew.
+    /// Growth of the cores' counters.
     grown: Page,
 }
 
-/// Runs it.
+/// Runs the benchmark.
 pub fn run(args: &Args, globals: &Globals) -> Outcome {
     for figure in [args.rate, args.beside, args.seconds] {
         if !(figure.is_finite() && figure > 0.0) {
@@ -129,7 +130,7 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
 }
 
 impl Storms {
-    /// One more.
+    /// Runs one more storm.
     fn measure(&mut self, args: &Args, target: &Target, cluster: &LocalCluster) -> Outcome {
         let (core, dies, lives) = (cluster.nodes[0], cluster.gateways[0], cluster.gateways[1]);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -162,7 +163,7 @@ impl Storms {
         Ok(())
     }
 
-    /// Takes in a storm, and says what of the measured time was calm and what was not.
+    /// Records a storm, and splits the measured time into calm and storm windows.
     fn note(&mut self, Storm { died_ns, back, used }: Storm, window: Window) -> Turns {
         let storm = Window { from_ns: died_ns, to_ns: back.last_ns };
         self.longest = self.longest.max(Duration::from_nanos(storm.to_ns.saturating_sub(died_ns)));
@@ -200,16 +201,16 @@ impl Storms {
     }
 }
 
-/// From a gateway's death until the last of its clients was back.
+/// The period from a gateway's death until its last client has reconnected.
 struct Storm {
     died_ns: u64,
     back: Arrival,
-    /// Of the living.
+    /// CPU time of the surviving processes.
     used: Cpu,
 }
 
 impl Storm {
-    /// Kills the first gateway when it is time, and waits for its clients.
+    /// Kills the first gateway at the scheduled time, and waits for its clients to reconnect.
     fn make(cluster: &LocalCluster, crowd: &mut Crowd, members: u32, window: Window) -> anyhow::Result<Storm> {
         let dies_ns = window.from_ns + ((window.to_ns - window.from_ns) as f64 * DIES_AFTER) as u64;
         std::thread::sleep(Duration::from_nanos(dies_ns.saturating_sub(monotonic_ns())));

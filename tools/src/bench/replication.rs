@@ -1,7 +1,11 @@
-//! `skein bench replication`: what it costs that every message is on several nodes.
+//! `skein bench replication`: measures the cost of replication.
 //!
-//! In one run: one node alone and a cluster under the same load, as fast as it goes; single messages at a steady rate, beside the floor of three
-//! processes that only echo and sync ([`quorum_floor`]); and the CPU of a cluster with many shards that nobody uses.
+//! One run measures:
+//!
+//! - a single node and a cluster under the same maximum load;
+//! - single messages at a steady rate, against a baseline of three processes that only echo and sync
+//!   ([`quorum_floor`]);
+//! - the CPU use of an idle cluster with many shards.
 
 use std::time::Duration;
 
@@ -19,13 +23,13 @@ use super::told::{self, Gate, Told};
 use crate::exit::{Failure, Outcome};
 use crate::output::Globals;
 
-/// Frames of 64: messages a second that a cluster on two cores makes durable and delivers.
+/// Target for messages per second, durable and delivered, for a cluster on two cores with frames of 64.
 const GATE_PER_S: f64 = 100_000.0;
-/// p99 of single messages over the floor's.
+/// Target for the p99 of single messages, relative to the baseline.
 const GATE_OVER_FLOOR: f64 = 4.0;
-/// Part of a core that a cluster takes of which nobody wants anything.
+/// Target for an idle cluster's CPU use, as a fraction of a core.
 const GATE_IDLE_CORES: f64 = 0.06;
-/// A new cluster has something to do for a while.
+/// Time for a new cluster to finish its startup work.
 const SETTLES: Duration = Duration::from_secs(5);
 const CONVERSATIONS: usize = 1000;
 
@@ -34,57 +38,57 @@ const CONVERSATIONS: usize = 1000;
 #[command(after_help = "Examples:\n  skein bench replication --nodes 3 -o json\n\n\
     Takes some five times --seconds. Exit code 5: a message was lost, duplicated, altered or out of order.")]
 pub struct Args {
-    /// Nodes of the cluster
+    /// Number of nodes in the cluster
     #[arg(long, default_value_t = 3, value_name = "N")]
     nodes: u16,
-    /// Seconds of each load
+    /// Seconds per load
     #[arg(long, default_value_t = 10.0)]
     seconds: f64,
-    /// Connections under full load: half send, half receive
+    /// Number of connections under full load; half send and half receive
     #[arg(long, default_value_t = 24)]
     connections: usize,
-    /// Single messages a second, open loop
+    /// Single messages per second (open loop)
     #[arg(long, default_value_t = 10_000.0)]
     rate: f64,
-    /// Shards of the cluster that nobody uses
+    /// Number of shards in the idle cluster
     #[arg(long, default_value_t = 64)]
     idle_shards: u16,
 }
 
-/// What is told.
+/// The results.
 #[derive(Clone, Debug, Serialize)]
 struct Figures {
-    /// One node, frames of 64, as fast as it goes.
+    /// One node at the maximum rate, with frames of 64.
     alone: Report,
-    /// The cluster, the same.
+    /// The cluster under the same load.
     cluster: Report,
-    /// Messages a second of the cluster over those of the node.
+    /// The cluster's throughput divided by the single node's.
     of_alone: f64,
     /// Single messages at a steady rate to the cluster.
     single: Report,
-    /// To the node.
+    /// The same to the single node.
     single_alone: Report,
     /// The same rate through processes that only echo and sync.
     floor_ms: Percentiles,
-    /// How long their syncs took.
+    /// Sync durations of the baseline.
     floor_syncs: Vec<SyncsUpto>,
-    /// The share of their time that the machine's host kept: a floor that stalls flatters what is held against it.
+    /// Share of CPU time stolen during the baseline. A baseline that stalls makes the cluster look better.
     floor_stolen: f64,
-    /// p99 of send -> receive over the floor's.
+    /// p99 from send to receive, relative to the baseline.
     over_floor: f64,
     idle: Idle,
     gates: Vec<Gate>,
 }
 
-/// A cluster of which nobody wants anything.
+/// Results for the idle cluster.
 #[derive(Clone, Debug, Serialize)]
 struct Idle {
     shards: u16,
-    /// All nodes together.
+    /// CPU cores used by all nodes together.
     cores: f64,
 }
 
-/// Runs it.
+/// Runs the benchmark.
 pub fn run(args: &Args, globals: &Globals) -> Outcome {
     if args.nodes < 2 {
         return Err(Failure::Usage("a cluster has at least 2 nodes".into()));
@@ -99,7 +103,8 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
         conversations: CONVERSATIONS,
         texts: None,
     });
-    // Latencies first: after gigabytes a disk stalls for a while, and a floor that stalls flatters what is held against it.
+    // Measure latency first: a disk stalls for a while after gigabytes of writes, and a stalling baseline makes the
+    // cluster look better.
     let node = LocalNode::start(None, None, None)?;
     let single_alone = send::on_node(&single, globals, &node)?;
     let cluster = LocalCluster::start(args.nodes, Config::dev().shards, &[])?;

@@ -1,10 +1,10 @@
-//! What a message's id says, so that texts stay what they are: when it was due, and its number.
+//! Encodes a message's due time and number in its id, so that its text needs no changes.
 //!
 //! ```text
 //! UUIDv7:  48 bits Unix ms | 0111 | 12 bits number (high) | 10 | 12 bits number (low) | 50 bits due, ns / 256
 //! ```
 //!
-//! The time wraps after nine years of uptime, the number after 16 million messages of a conversation.
+//! The time wraps after nine years of uptime, and the number after 16 million messages in a conversation.
 
 use crate::bench::ids::uuid_v7;
 use crate::bench::wire::Id;
@@ -12,27 +12,27 @@ use crate::bench::wire::Id;
 const DUE_BITS: u32 = 50;
 const DUE_SHIFT: u32 = 8;
 const NUMBER_HALF_BITS: u32 = 12;
-/// Numbers are told modulo this.
+/// Modulus of message numbers.
 pub const NUMBERS: u32 = 1 << (2 * NUMBER_HALF_BITS);
 
-/// When a message was due, and which of its conversation it is.
+/// A message's due time and its number within the conversation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
-    /// On the machine's monotonic clock; to 256 ns.
+    /// On the machine's monotonic clock, with a resolution of 256 ns.
     pub due_ns: u64,
     /// From 1, modulo [`NUMBERS`].
     pub number: u32,
 }
 
 impl Stamp {
-    /// The id that says it.
+    /// Encodes the stamp as a message id.
     pub fn to_id(self, unix_ms: u64) -> Id {
         let (high, low) = (self.number >> NUMBER_HALF_BITS, u64::from(self.number) & 0xfff);
         let due = self.due_ns >> DUE_SHIFT & ((1 << DUE_BITS) - 1);
         uuid_v7(unix_ms, high as u16, (low << DUE_BITS | due) << 2)
     }
 
-    /// What an id says.
+    /// Decodes the stamp from a message id.
     pub fn of_id(id: &Id) -> Stamp {
         let bits = u128::from_be_bytes(*id);
         let (high, low) = ((bits >> 64) as u32 & 0xfff, (bits >> DUE_BITS) as u32 & 0xfff);

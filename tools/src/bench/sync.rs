@@ -1,7 +1,7 @@
-//! `skein bench sync`: a device that was away for a week catches up with one request.
+//! `skein bench sync`: a device that was offline for a week catches up with one request.
 //!
-//! What always holds: everything it is told is held against what was written meanwhile: every conversation with its head, of each
-//! the newest records in order, text by text.
+//! Everything it receives is checked against what was written meanwhile: each conversation's head, and the order and
+//! text of its newest records.
 
 use std::time::Instant;
 
@@ -24,9 +24,9 @@ use super::wire::Id;
 use crate::exit::{Failure, Outcome};
 use crate::output::Globals;
 
-/// Records of one conversation that a device is sent; it reads older ones when somebody wants to see them.
+/// Target for the most records sent per conversation. A device reads older ones on demand.
 const GATE_RECORDS: f64 = 200.0;
-/// p99 of messages between others, beside over alone.
+/// Target for other users' p99 during the catch-up, relative to p99 alone.
 const GATE_BESIDE: f64 = 2.0;
 const MESSAGES_PER_S: f64 = 20_000.0;
 
@@ -37,57 +37,59 @@ const MESSAGES_PER_S: f64 = 20_000.0;
     Exit code 5: a conversation or record was missing, altered or out of its place."
 )]
 pub struct Args {
-    /// The user's conversations
+    /// Number of conversations that the user has
     #[arg(long, default_value_t = 2000)]
     conversations: usize,
-    /// Written while the device is away, about: the busiest conversations get most
+    /// Approximate number of messages written while the device is offline; the busiest conversations get most
     #[arg(long, default_value_t = 100_000)]
     messages: u64,
-    /// Messages a second between others: alone first, then while the device catches up again and again
+    /// Also measure other users' traffic at this many messages per second
+    ///
+    /// It runs alternately alone and while the device catches up repeatedly.
     #[arg(long, value_name = "R")]
     beside: Option<f64>,
-    /// Seconds of each, with --beside
+    /// With --beside, seconds to measure each case
     #[arg(long, default_value_t = 5.0)]
     seconds: f64,
     #[command(flatten)]
     target: TargetArgs,
 }
 
-/// What is told.
+/// The results.
 #[derive(Clone, Debug, Default, Serialize)]
 struct Report {
     conversations: usize,
-    /// Written while the device was away.
+    /// Messages written while the device was offline.
     messages: u64,
     /// Requests it took to catch up.
     requests: u64,
     /// Connect to caught up.
     took_ms: f64,
-    /// The server's, where its process is known.
+    /// Server CPU time, if its process is known.
     cpu_ms: Option<f64>,
-    /// Conversations it was told of.
+    /// Conversation rows received.
     rows: u64,
-    /// Records it was sent, and the bytes of their texts.
+    /// Records received, and the size of their texts.
     records: u64,
     text_bytes: u64,
-    /// Most of one conversation.
+    /// The most records received for one conversation.
     records_max: u64,
-    /// Rows that are newer than one told before of the same slot.
+    /// Rows that are newer than the previous row of the same slot.
     rows_out_of_order: u64,
-    /// Conversations with news of which no row came, or one with another head.
+    /// Changed conversations whose row was missing or had the wrong head.
     wrong_rows: u64,
-    /// Records that are not the newest ones, in order, with their texts.
+    /// Records that were out of order, had the wrong text, or did not end at the head.
     wrong_records: u64,
-    /// Messages between others while it caught up.
+    /// Latency of other users' messages during the catch-up.
     #[serde(skip_serializing_if = "Option::is_none")]
     beside: Option<BesideReport>,
-    /// How often it did so beside them.
+    /// Number of catch-ups during that measurement.
     #[serde(skip_serializing_if = "Option::is_none")]
     times_beside: Option<u64>,
     gates: Vec<Gate>,
 }
 
-/// Runs it.
+/// Runs the benchmark.
 pub fn run(args: &Args, globals: &Globals) -> Outcome {
     if ![args.seconds, args.beside.unwrap_or(1.0)].iter().all(|figure| figure.is_finite() && *figure > 0.0) {
         return Err(Failure::Usage("--beside and --seconds must be above 0".into()));
@@ -109,7 +111,7 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
         eprintln!("bench: {rate} messages/s between two, and in turns the device catches up again and again");
         let mut times = 0;
         let beside = on_and_off((rate, args.seconds), &target, &target.servers(&reader.server)?, |window| {
-            // The device is another machine.
+            // Run at idle priority: a real device would be another machine.
             fanout::run_when_idle();
             while monotonic_ns() < window.to_ns {
                 runtime.block_on(attach(&reader, Some(before.cursor.clone())))?;
@@ -122,7 +124,7 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     tell(&report, globals.output)
 }
 
-/// What one attach told.
+/// Everything received during one attach.
 #[derive(Default)]
 struct Sync {
     cursor: proto::Cursor,
@@ -130,7 +132,7 @@ struct Sync {
     records: Vec<Record>,
 }
 
-/// Says hello, which is the one request, and takes everything until all is told.
+/// Sends hello, the only request, and collects pushes until the connection is caught up.
 async fn attach(reader: &Reader, cursor: Option<proto::Cursor>) -> Result<Sync, Failure> {
     let (connection, mut pushes) = Connection::connect(&reader.server, Options::default()).await?;
     let (token, bodies) = (reader.account.token.clone(), cursor.is_some());
@@ -157,7 +159,7 @@ async fn take_all(pushes: &mut Pushes, told: &mut Sync) -> anyhow::Result<()> {
     }
 }
 
-/// Compares what was told with what was written: (how many, the last seq_id) of each conversation.
+/// Compares what was received with `acked`: each conversation's message count and last seq_id.
 fn held_against(reader: &Reader, acked: &[(u64, u64)], told: &Sync) -> anyhow::Result<Report> {
     let written: HashMap<Id, (u64, u64)> = reader.pairs.iter().map(|pair| pair.id).zip(acked.iter().copied()).collect();
     let with_news = written.values().filter(|(count, _)| *count > 0).count() as u64;
@@ -201,7 +203,7 @@ fn held_against(reader: &Reader, acked: &[(u64, u64)], told: &Sync) -> anyhow::R
 }
 
 impl Report {
-    /// Adds what others noticed.
+    /// Adds the results of the other users' traffic.
     fn take(&mut self, beside: BesideReport, times: u64) {
         self.gates.push(Gate::at_most("p99 beside over alone", beside.ratio, GATE_BESIDE));
         (self.beside, self.times_beside) = (Some(beside), Some(times));

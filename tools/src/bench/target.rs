@@ -1,4 +1,4 @@
-//! The server under load: one that is named, or one that is started for the run and goes with it.
+//! The server under load: either an existing one, or one started for the run and stopped after it.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -14,45 +14,46 @@ use crate::exit::Failure;
 use crate::output::Globals;
 use crate::replay::resolve;
 
-/// Which server it is.
+/// Options that select the server.
 #[derive(ClapArgs, Clone, Debug, Default)]
 pub struct TargetArgs {
-    /// Another setting of the nodes that are started for it, to measure what it does: KEY=VALUE
+    /// Extra configuration setting for the nodes that the benchmark starts
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub settings: Vec<String>,
-    /// HTTP address of a server named with --server, for its journal's figures
+    /// HTTP address of the server given with --server, for its journal metrics
     #[arg(long, value_name = "ADDR")]
     pub http: Option<SocketAddr>,
-    /// The admin key of a server that is named
+    /// Admin key of an existing server
     #[command(flatten)]
     pub admin: AdminArgs,
 }
 
 /// The server under load.
 pub struct Target {
-    /// To reach it.
+    /// Its address and connection options.
     pub globals: Globals,
-    /// To administer it.
+    /// Location of its admin key.
     pub admin: AdminArgs,
-    /// Of a cluster that was started for it; else there is one, which the globals name.
+    /// Client addresses of the nodes started for the run. Empty for an existing server, which `globals` names.
     pub listen: Vec<SocketAddr>,
-    /// Where its figures are.
+    /// HTTP addresses for metrics.
     pub http: Vec<SocketAddr>,
     /// Its processes, if they are known.
     pub pids: Vec<u32>,
-    /// Where floors are measured: on the server's disk, if it is here.
+    /// Directory for baseline measurements: on the server's disk, if that is local.
     pub dir: PathBuf,
     _own: Option<Own>,
 }
 
-/// What was started for a run, and goes with it.
+/// Processes started for the run, which end with it.
 enum Own {
     Node(#[expect(dead_code, reason = "runs until it is dropped")] LocalNode),
     Cluster(#[expect(dead_code, reason = "runs until it is dropped")] LocalCluster),
 }
 
 impl Target {
-    /// The one named, else one of our own in a temporary directory: so many nodes, with these settings unless others were asked for.
+    /// Uses the server given in the options, or else starts `nodes` nodes in a temporary directory. The user's settings
+    /// override `settings`.
     pub fn open(args: &TargetArgs, globals: &Globals, nodes: u16, settings: &[String]) -> Result<Target, Failure> {
         let (globals, admin) = (globals.clone(), args.admin.clone());
         if globals.server.is_some() || admin.is_given() {
@@ -76,7 +77,7 @@ impl Target {
         Ok(Target { _own: Some(Own::Node(node)), ..target })
     }
 
-    /// A node of this process, whose end is somebody else's to choose.
+    /// Targets a local node, without taking ownership of it.
     pub fn of(globals: &Globals, node: &LocalNode) -> Target {
         Target {
             globals: globals.with_local(node.listen),
@@ -89,7 +90,7 @@ impl Target {
         }
     }
 
-    /// The same of a cluster.
+    /// Targets a local cluster, without taking ownership of it.
     pub fn of_all(globals: &Globals, cluster: &LocalCluster) -> Target {
         let nodes = &cluster.nodes;
         Target {
@@ -109,14 +110,14 @@ impl Target {
         Some(status["shards"].as_array()?.len())
     }
 
-    /// Where clients connect.
+    /// Returns the addresses that clients connect to.
     pub fn servers(&self, named: &str) -> Result<Vec<SocketAddr>, Failure> {
         if self.listen.is_empty() { Ok(vec![resolve(named)?]) } else { Ok(self.listen.clone()) }
     }
 }
 
 impl TargetArgs {
-    /// Arguments of the nodes that are started: what was asked for comes last, and holds.
+    /// Builds the arguments for new nodes. The user's settings come last, so they take precedence.
     pub fn arguments(&self, settings: &[String]) -> Vec<String> {
         settings.iter().chain(&self.settings).flat_map(|one| ["--set".to_owned(), one.clone()]).collect()
     }
@@ -131,7 +132,7 @@ impl TargetArgs {
     }
 }
 
-/// The process that holds a data directory, as its lock file says.
+/// Reads the id of the process that holds a data directory from its lock file.
 fn owner_of(data_dir: &Path) -> Option<u32> {
     let lock = std::fs::read_to_string(data_dir.join("skein.lock")).ok()?;
     let line = lock.lines().find_map(|line| line.strip_prefix("pid"))?;

@@ -1,30 +1,30 @@
-//! How a bench tells what it found: lines for people, one JSON object for programs, and the gates it was held against.
+//! Prints benchmark results as text or as one JSON object, together with their targets ("gates").
 
 use serde::Serialize;
 
 use crate::exit::{Failure, Outcome};
 use crate::output::Format;
 
-/// What is wanted of a figure, and whether it is so.
+/// A target for one measurement, and whether it was met.
 #[derive(Clone, Debug, Serialize)]
 pub struct Gate {
-    /// Which figure.
+    /// Name of the measurement.
     pub what: &'static str,
-    /// As measured.
+    /// The measured value.
     pub is: f64,
-    /// The bound.
+    /// The target.
     pub wanted: f64,
-    /// Whether it holds.
+    /// Whether the target was met.
     pub met: bool,
 }
 
 impl Gate {
-    /// The figure may be this, or less.
+    /// A target that is an inclusive upper bound.
     pub fn at_most(what: &'static str, is: f64, wanted: f64) -> Gate {
         Gate { what, is, wanted, met: is <= wanted }
     }
 
-    /// The figure has to be this, or more.
+    /// A target that is an inclusive lower bound.
     pub fn at_least(what: &'static str, is: f64, wanted: f64) -> Gate {
         Gate { what, is, wanted, met: is >= wanted }
     }
@@ -35,22 +35,22 @@ impl Gate {
     }
 }
 
-/// Three digits are enough to see by how much.
+/// Formats a value with about three digits, which is enough to show the margin.
 fn short(figure: f64) -> String {
     if figure.abs() >= 100.0 { format!("{figure:.0}") } else { format!("{figure:.2}") }
 }
 
-/// The figures of a bench.
+/// The results of a benchmark.
 pub trait Told: Serialize {
-    /// For people: (name, words).
+    /// Returns (label, text) rows for text output.
     fn rows(&self) -> Vec<(&'static str, String)>;
-    /// What it is held against.
+    /// Returns the targets.
     fn gates(&self) -> &[Gate];
-    /// What the checker found; none as a rule.
+    /// Returns the number of faults that the checker found, normally 0.
     fn faults(&self) -> u64;
 }
 
-/// Prints the figures; fails if the checker has found anything.
+/// Prints the results. Fails if the checker found any fault.
 pub fn tell(told: &impl Told, format: Format) -> Outcome {
     let rows = told.rows().into_iter().chain(told.gates().iter().map(|gate| ("gate", gate.words())));
     match format {

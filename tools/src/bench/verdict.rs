@@ -1,31 +1,31 @@
-//! What the checker found wrong in a run, at both ends: what receivers saw, and what senders were told.
+//! Faults found in a run, combined from the receivers' checker and the senders' acks.
 //!
-//! Reports hold it flat, so its fields are theirs.
+//! Reports flatten this struct, so its fields appear as their own.
 
 use serde::Serialize;
 
 use super::check::Findings;
 use super::send::sender::Counts;
 
-/// Messages by what went wrong with them.
+/// Message counts by kind of fault.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Verdict {
     /// Acknowledged and not received.
     pub lost: u64,
-    /// Received again.
+    /// Received more than once.
     pub duplicates: u64,
-    /// Received or acknowledged out of its place.
+    /// Received or acknowledged out of order.
     pub order_violations: u64,
-    /// Received with another text.
+    /// Received with a different text.
     pub altered: u64,
-    /// Refused by the server: no fault of its order.
+    /// Refused by the server, which does not count as a fault.
     pub refused: u64,
     /// Never answered.
     pub unanswered: u64,
 }
 
 impl Verdict {
-    /// Of both ends.
+    /// Combines the receivers' findings and the senders' counts.
     pub fn of(findings: &Findings, counts: &Counts) -> Verdict {
         Verdict {
             lost: findings.lost,
@@ -37,7 +37,7 @@ impl Verdict {
         }
     }
 
-    /// Takes in that of another run.
+    /// Merges in another run's verdict.
     pub fn add(&mut self, other: Verdict) {
         self.lost += other.lost;
         self.duplicates += other.duplicates;
@@ -47,12 +47,12 @@ impl Verdict {
         self.unanswered += other.unanswered;
     }
 
-    /// None in a run that counts. A refusal is an answer.
+    /// Counts the faults; a valid run has none. Refusals are not faults.
     pub fn faults(&self) -> u64 {
         self.lost + self.duplicates + self.order_violations + self.altered + self.unanswered
     }
 
-    /// For people.
+    /// Formats the verdict as text.
     pub fn words(&self) -> String {
         let Verdict { lost, duplicates, order_violations, altered, refused, unanswered } = self;
         format!(

@@ -1,19 +1,20 @@
-//! Bodies of the client protocol read where they lie, without an allocation a message.
+//! Parses client protocol bodies in place, without allocating per message.
 //!
-//! The client library owns its frames and hands out values; a load generator cannot afford that. What always holds:
-//! nothing from the peer is trusted with a length; a body that does not parse is [`Malformed`], never a panic.
+//! The client library returns owned values, which a load generator cannot afford.
+//!
+//! Invariants: every length from the peer is checked. A body that does not parse yields [`Malformed`], never a panic.
 
 use gateway::wire::frame::{FLAG_ERROR, Header};
 use gateway::wire::proto;
 
 pub use super::link::{Link, outgoing_bytes_max};
 
-/// Bytes the peer sent that are not the protocol.
+/// The peer sent data that violates the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the server sent bytes that are not the protocol: {0}")]
 pub struct Malformed(pub(super) &'static str);
 
-/// A conversation's or message's 16 bytes.
+/// A 16-byte conversation or message id.
 pub type Id = [u8; 16];
 
 fn take_varint(bytes: &mut &[u8]) -> Result<u64, Malformed> {
@@ -92,16 +93,16 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// A record where it lies.
+/// A borrowed view of a record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RecordView<'a> {
-    /// Of which conversation.
+    /// Its conversation.
     pub conversation: Id,
-    /// Its place.
+    /// Its position in the conversation.
     pub seq_id: u64,
     /// 1 text, 2 custom, 128 membership.
     pub kind: u64,
-    /// Who wrote it.
+    /// Its sender.
     pub sender: u64,
     /// Its sender's id for it.
     pub client_msg_id: Id,
@@ -168,17 +169,17 @@ fn parse_cursor_step(body: &[u8]) -> Result<(u32, u64), Malformed> {
     Ok((slot, told))
 }
 
-/// A durable ack: one seq_id a message in the order sent (0: refused), and why some were refused.
+/// A durable ack: one seq_id per message in sending order (0 if refused), and the reasons for refusals.
 #[derive(Default)]
 pub struct SendAck {
-    /// One a message.
+    /// One per message.
     pub seq_ids: Vec<u64>,
-    /// Those refused.
+    /// The refused messages.
     pub refusals: Vec<proto::SendRefusal>,
 }
 
 impl SendAck {
-    /// Reads a `SendReply` into this one's memory.
+    /// Parses a `SendReply`, reusing this value's buffers.
     pub fn read(&mut self, body: &[u8]) -> Result<(), Malformed> {
         self.seq_ids.clear();
         self.refusals.clear();
@@ -199,7 +200,7 @@ impl SendAck {
     }
 }
 
-/// Reads a body that is too rare to be worth a view.
+/// Decodes a body that is too rare to need a borrowed view.
 pub fn decode<M: prost::Message + Default>(body: &[u8]) -> Result<M, Malformed> {
     M::decode(body).map_err(|_| Malformed("a body that does not parse"))
 }

@@ -1,12 +1,12 @@
 //! Draws from a Zipf distribution: rank r (from 1) has weight 1 / r^exponent.
 //!
-//! Walker's alias table: one draw is one random number and one look-up, however many ranks there are.
+//! Uses Walker's alias method, so each draw takes one random number and one lookup, regardless of the number of ranks.
 
 use rand::Rng;
 
 /// Draws indexes.
 pub struct Zipf {
-    /// Below the threshold (of 2^32) the column itself, else its alias.
+    /// (threshold out of 2^32, alias). A draw up to the threshold selects the column itself, otherwise its alias.
     columns: Vec<(u32, u32)>,
 }
 

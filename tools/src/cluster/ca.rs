@@ -1,4 +1,4 @@
-//! `skein cluster ca`: an authority for a cluster, and the certificates of its nodes.
+//! `skein cluster ca`: creates a cluster's certificate authority and issues certificates.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -31,42 +31,42 @@ pub struct Args {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Make a new authority
+    /// Create a certificate authority
     Init(InitArgs),
-    /// Make key and certificate of a node, or of gateways without a core
+    /// Issue a key and certificate for a node or for standalone gateways
     Issue(IssueArgs),
 }
 
 #[derive(ClapArgs)]
 struct InitArgs {
-    /// The directory of the authority
+    /// Directory of the certificate authority
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
 }
 
 #[derive(ClapArgs)]
 struct IssueArgs {
-    /// The directory of the authority
+    /// Directory of the certificate authority
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
-    /// The node's number in the cluster, from 1
+    /// The node's id in the cluster, starting at 1
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), required_unless_present = "gateway")]
     node: Option<u64>,
-    /// For gateways that are processes of their own: it makes no node of them
+    /// Issue a certificate for standalone gateways; it does not identify a node
     #[arg(long, conflicts_with_all = ["node", "hosts"])]
     gateway: bool,
-    /// Name or address by which nodes reach its machine; may be repeated
+    /// Host name or address at which other nodes reach this one; may be repeated
     #[arg(long = "host", value_name = "HOST")]
     hosts: Vec<String>,
-    /// How long it is good
+    /// Validity period in days
     #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u64).range(1..=3650))]
     days: u64,
-    /// Where its three files go
+    /// Output directory for the three files
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
 }
 
-/// What was made.
+/// Output row for a created file.
 #[derive(Serialize)]
 struct Made {
     made: &'static str,
@@ -81,7 +81,7 @@ impl Row for Made {
     }
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: Args, printer: &mut Printer) -> Outcome {
     let made = |made, file: PathBuf| Made { made, file: file.display().to_string() };
     let files = match args.command {

@@ -1,4 +1,4 @@
-//! `skein cluster init`: the first node of a cluster.
+//! `skein cluster init`: bootstraps a cluster on its first node.
 
 use std::time::SystemTime;
 
@@ -13,14 +13,14 @@ use crate::output::{Printer, Row};
 /// Arguments.
 #[derive(ClapArgs)]
 pub struct Args {
-    /// How many nodes it begins with, this one included: an odd number, 3 as a rule
+    /// Initial number of nodes, including this one: an odd number, usually 3
     #[arg(long, value_name = "N", default_value_t = 3)]
     nodes: u16,
     #[command(flatten)]
     sources: SourceArgs,
 }
 
-/// What was founded.
+/// Output row for the new cluster.
 #[derive(Serialize)]
 struct Founded {
     cluster: String,
@@ -44,7 +44,7 @@ impl Row for Founded {
     }
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: Args, printer: &mut Printer) -> Outcome {
     let config = args.sources.load()?;
     let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();

@@ -21,19 +21,19 @@ pub struct Args {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Make the certificates by which nodes know each other
+    /// Create the certificates with which nodes authenticate each other
     Ca(ca::Args),
-    /// Found a cluster in a data directory, which is its first node's
+    /// Bootstrap a cluster in its first node's data directory
     #[command(after_help = "Examples:\n  skein cluster init --nodes 3 --config skein.toml\n  \
         skein server --config skein.toml                          this node\n  \
         skein server --config skein.toml --join 10.0.0.1:7402     on each other machine\n\n\
         The nodes begin when all are there. docs/operations/cluster.md has the whole tour, certificates included.")]
     Init(found::Args),
-    /// Say who leads what, how far each replica is, and what is wrong
+    /// Show leaders, replica progress and problems
     #[command(after_help = "Examples:\n  skein cluster status --data-dir ./skein-data\n  \
         skein cluster status --server 10.0.0.1:7400 --admin-key admin.pem -o json")]
     Status(status::Args),
-    /// Have another node lead shards, and wait until it does
+    /// Transfer leadership of shards to another node and wait for it
     #[command(after_help = "Examples:\n  skein cluster transfer --shard 3 --to 2 --data-dir ./skein-data\n  \
         skein cluster transfer --from 1 --data-dir ./skein-data      before node 1 is stopped\n\n\
         A node that cannot be reached or is behind is refused, and nothing changes. Exit code 3 if any did not move.")]
@@ -47,7 +47,7 @@ enum Command {
     Upgrade(upgrade::Args),
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: Args, globals: &Globals) -> Outcome {
     let mut printer = Printer::new(globals);
     match args.command {

@@ -1,4 +1,4 @@
-//! `skein cluster status`: every node and every replica, as they say themselves, and the gateways in front of them.
+//! `skein cluster status`: the self-reported state of every node and replica, and the gateways in front of them.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ pub struct Args {
     admin: AdminArgs,
 }
 
-/// A node of the table.
+/// Output row for a node.
 #[derive(Serialize)]
 struct NodeRow {
     node: u64,
@@ -89,7 +89,7 @@ impl NodeRow {
     }
 }
 
-/// A gateway that is a process of its own.
+/// Output row for a standalone gateway.
 #[derive(Serialize)]
 struct GatewayRow {
     gateway: String,
@@ -116,11 +116,11 @@ impl Row for GatewayRow {
     }
 }
 
-/// A shard of the table.
+/// Output row for a shard.
 #[derive(Serialize)]
 struct ShardRow {
     shard: u16,
-    /// None: nobody who answers leads it.
+    /// `None` if no reachable node leads the shard.
     leader: Option<u64>,
     term: u64,
     last_index: u64,
@@ -133,7 +133,7 @@ struct ReplicaRow {
     node: u64,
     applied_index: u64,
     last_index: u64,
-    /// Entries that the furthest replica has and this one has not applied.
+    /// Entries that the most advanced replica has and this one has not applied.
     lag: u64,
 }
 
@@ -156,7 +156,7 @@ impl Row for ShardRow {
     }
 }
 
-/// All of them, as JSON.
+/// The complete status, for JSON output.
 #[derive(Serialize)]
 struct Status {
     /// The level that every shard has reached: a replica applies only what is committed.
@@ -166,7 +166,7 @@ struct Status {
     shards: Vec<ShardRow>,
 }
 
-/// Asks one node, which asks the others.
+/// Queries one node, which queries the others.
 pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, _) = connect(&args.admin, globals).await?;
     let (reports, gateways) = connection.look_at_cluster().await?;
@@ -231,7 +231,7 @@ fn shard_rows(reports: &[NodeReport]) -> Vec<ShardRow> {
 }
 
 fn shard_row(shard: u16, replicas: &[(u64, &Shard)]) -> ShardRow {
-    // One that was cut off may still believe that it leads: who leads has the highest term.
+    // A partitioned replica may still believe it is the leader. The real leader has the highest term.
     let leader = replicas.iter().filter(|(_, replica)| replica.leading).max_by_key(|(_, replica)| replica.term);
     let last = replicas.iter().map(|(_, replica)| replica.last_index).max().unwrap_or(0);
     let row = |(node, replica): &(u64, &Shard)| ReplicaRow {

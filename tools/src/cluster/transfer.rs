@@ -1,4 +1,4 @@
-//! `skein cluster transfer`: another node leads.
+//! `skein cluster transfer`: moves shard leadership to another node.
 
 use clap::Args as ClapArgs;
 use gateway::client::TransferredLead;
@@ -12,13 +12,13 @@ use crate::output::{Globals, Printer, Row};
 /// Arguments.
 #[derive(ClapArgs)]
 pub struct Args {
-    /// Which shard; may be repeated
+    /// Shard to transfer; may be repeated
     #[arg(long = "shard", value_name = "N", required_unless_present = "from", requires = "to")]
     shards: Vec<u16>,
-    /// All shards that this node leads
+    /// Transfer all shards that this node leads
     #[arg(long, value_name = "NODE", conflicts_with = "shards")]
     from: Option<u64>,
-    /// Who is to lead [default with --from: the other nodes in turn]
+    /// The new leader [default with --from: the other nodes in turn]
     #[arg(long, value_name = "NODE")]
     to: Option<u64>,
     #[command(flatten)]
@@ -45,7 +45,7 @@ impl Row for LeadRow {
     }
 }
 
-/// Has leads move, and waits until they have.
+/// Requests the transfers and waits for them.
 pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, _) = connect(&args.admin, globals).await?;
     let shards: Vec<_> = args.shards.into_iter().map(ShardId).collect();

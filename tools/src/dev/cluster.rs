@@ -37,30 +37,30 @@ is given.
 Node 1 listens on the base port for clients, and on the next three for HTTP, other nodes and gateways. Each further node adds
 10. Gateways start 100 above the base port. The ports for other nodes are fixed when the cluster is created.")]
 pub struct Args {
-    /// How many nodes: an odd number, 1 to 9
+    /// Number of nodes: an odd number from 1 to 9
     #[arg(short = 'n', long, value_name = "N", default_value_t = 3)]
     nodes: u16,
-    /// So many gateways beside the nodes, each a process without data: clients of theirs stay connected whatever becomes of a node
+    /// Number of standalone gateways, whose clients stay connected when a node fails
     #[arg(long, value_name = "N", default_value_t = 0)]
     gateways: u16,
-    /// How many shards, if it is a new one
+    /// Number of shards in a new cluster
     #[arg(long, value_name = "N", default_value_t = Config::dev().shards, value_parser = clap::value_parser!(u16).range(1..=4096))]
     shards: u16,
-    /// Where the nodes keep their data
+    /// Directory for the nodes' data
     #[arg(long, value_name = "D")]
     data_dir: PathBuf,
     /// The first port; a port that is in use is an error [default: 7400, with any free port in place of one in use]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=i64::from(BASE_PORT_MAX)))]
     base_port: Option<u16>,
-    /// Let the nodes speak to each other without TLS
+    /// Disable TLS between nodes
     #[arg(long)]
     plain: bool,
-    /// Stop them when they are ready, to see whether they start
+    /// Stop as soon as the nodes are ready, to test that they start
     #[arg(long, hide = true)]
     exit: bool,
 }
 
-/// Gateways beside the nodes: more than anybody watches.
+/// Maximum number of standalone gateways.
 const GATEWAYS_MAX: u16 = 9;
 
 /// Runs the command.
@@ -116,7 +116,7 @@ fn next_commands(args: &Args, children: &[ClusterChild], gateways: &[GatewayChil
     .join("\n")
 }
 
-/// Set when it is time to stop.
+/// Returns a flag that SIGINT or SIGTERM sets.
 fn stop_on_signals() -> anyhow::Result<Arc<AtomicBool>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let (mut interrupt, mut terminate) = {
@@ -130,7 +130,7 @@ fn stop_on_signals() -> anyhow::Result<Arc<AtomicBool>> {
             tokio::select! { _ = interrupt.recv() => {} _ = terminate.recv() => {} }
         });
         stopping.store(true, Ordering::Relaxed);
-        // A second one does not wait.
+        // A second signal exits immediately.
         runtime.block_on(async {
             tokio::select! { _ = interrupt.recv() => {} _ = terminate.recv() => {} }
         });

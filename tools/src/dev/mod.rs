@@ -24,18 +24,20 @@ pub struct Args {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run the nodes of a cluster on this machine, each a process of its own
+    /// Run a cluster on this machine, with one process per node
     Cluster(cluster::Args),
     /// List the processes of a running dev cluster
     #[command(after_help = "Examples:\n  skein dev list --data-dir ./cluster")]
     List(ClusterArgs),
-    /// Stop one process of a running dev cluster gracefully, and wait until it has exited
+    /// Stop one process of a dev cluster gracefully and wait for it to exit
     #[command(after_help = "Examples:\n  skein dev stop node-2 --data-dir ./cluster")]
     Stop(ProcessArgs),
     /// Kill one process of a running dev cluster with SIGKILL
     #[command(after_help = "Examples:\n  skein dev kill gateway-1 --data-dir ./cluster")]
     Kill(ProcessArgs),
-    /// Start a stopped or killed process again on the same ports, and wait until it is ready if a majority of nodes runs
+    /// Restart a stopped or killed process on the same ports
+    ///
+    /// If a majority of the nodes is running, waits until the process is ready.
     #[command(after_help = "Examples:\n  skein dev start node-2 --data-dir ./cluster")]
     Start(ProcessArgs),
 }

@@ -1,7 +1,7 @@
-//! `skein export`: everything a running node holds at one moment of all its shards, as JSON lines or as segments.
+//! `skein export`: writes a consistent snapshot of a running node, as JSON lines or as segments.
 //!
-//! What always holds: the node serves on meanwhile; what is at PATH is whole or, if the command was interrupted, what was there
-//! before: a new file has its name only once it is complete and synced.
+//! Invariants: the node keeps serving during the export. PATH holds either the complete export or, after an
+//! interruption, its previous contents: a new file gets its final name only once it is complete and synced.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -31,7 +31,7 @@ mod remote;
 
 pub use remote::Remote;
 
-/// Scans go past it; look-ups are few.
+/// A small block cache suffices: scans bypass it, and lookups are few.
 const CACHE_BYTES: u64 = 8 << 20;
 
 /// Cuts asked of a node that does not check them itself.
@@ -46,35 +46,35 @@ const CUT_ATTEMPTS: u32 = 5;
     The node serves on meanwhile. All shards are cut at one moment; JSON lines are the same bytes for the same content,\n\
     whatever cluster it lies in. They hold password hashes: keep them as you keep the data directory.")]
 pub struct Args {
-    /// What to write
+    /// Export format
     #[arg(long, value_enum)]
     format: Format,
-    /// Where to; `-`: standard output
+    /// Output path, or `-` for standard output
     #[arg(long, value_name = "PATH")]
     out: PathBuf,
-    /// Only this conversation and its members, by its 32 hex digits; may be repeated
+    /// Export only this conversation (32 hex digits) and its members; may be repeated
     #[arg(long = "conversation", value_name = "ID", value_parser = parse_conversation)]
     conversations: Vec<ConversationId>,
-    /// Hard links instead of copies, where PATH and --data-dir are on one file system (--format native)
+    /// With --format native, make hard links if PATH and --data-dir share a file system
     #[arg(long, requires = "data_dir")]
     link: bool,
-    /// How long to wait for the segments of the cut
+    /// Maximum time to wait for the snapshot's segments
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = humantime::parse_duration)]
     timeout: Duration,
     #[command(flatten)]
     admin: AdminArgs,
 }
 
-/// What an export is written as.
+/// Export formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Format {
-    /// One JSON object a line.
+    /// One JSON object per line
     Jsonl,
-    /// Segment files, as a backup of one save: those that lie there under the same identity stay.
+    /// Segment files, as a directory with one backup; identical files already there are reused
     Native,
 }
 
-/// What was written.
+/// Summary of an export.
 #[derive(Serialize)]
 struct Summary {
     path: String,
@@ -87,7 +87,7 @@ struct Summary {
     cut: Vec<CutShard>,
 }
 
-/// Up to where a shard is in it.
+/// The last entry of a shard that the export includes.
 #[derive(Serialize)]
 struct CutShard {
     shard: u16,
@@ -107,7 +107,7 @@ impl Row for Summary {
     }
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: Args, globals: &Globals) -> Outcome {
     match args.format {
         Format::Jsonl => jsonl(args, globals),
@@ -115,7 +115,7 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
     }
 }
 
-/// A directory of backups that holds this one alone.
+/// Writes a backup directory that contains only this export.
 fn native(args: Args, globals: &Globals) -> Outcome {
     if !args.conversations.is_empty() {
         return Err(Failure::Usage("--conversation is for --format jsonl: segments hold many conversations".into()));
@@ -156,7 +156,7 @@ fn jsonl(args: Args, globals: &Globals) -> Outcome {
     printer.one(&summary)
 }
 
-/// A runtime for the connection's tasks, beside the thread that reads and writes.
+/// Creates a runtime for the connection's tasks, separate from the thread that reads and writes.
 pub fn runtime() -> io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()
 }
@@ -193,7 +193,7 @@ fn open(
     every_shard: bool,
     limit: Duration,
 ) -> Result<Arc<Remote>, Failure> {
-    // A cut waits for every shard's Seal, and answers are small: neither takes longer than a busy disk.
+    // A snapshot waits for each shard's Seal, and responses are small, so the timeout only has to cover a busy disk.
     let options =
         gateway::client::Options { request_timeout: Duration::from_secs(60), ..connect_options(globals, None)? };
     let (connection, _) = runtime.block_on(connect_with(admin, globals, options))?;
@@ -225,13 +225,13 @@ fn jsonl_to(path: &Path, sets: &[Arc<SegmentSet>], selection: &Selection) -> Res
         Ok(written)
     });
     if written.is_err() {
-        // What is left of it is worth nothing; if it cannot be removed, its name says so.
+        // The partial file is useless. If it cannot be removed, its name marks it as temporary.
         let _ = std::fs::remove_file(&draft);
     }
     Ok(written.with_context(|| format!("cannot write {}", path.display()))?)
 }
 
-/// Where a file is made that is to have this name.
+/// Returns the temporary path under which `path` is written.
 fn draft_of(path: &Path) -> anyhow::Result<PathBuf> {
     let mut name = path.file_name().ok_or_else(|| anyhow!("{} is not the name of a file", path.display()))?.to_owned();
     name.push(".tmp");
@@ -243,7 +243,7 @@ fn sync_dir_of(path: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// A conversation by its 32 hex digits.
+/// Parses a conversation id of 32 hex digits.
 fn parse_conversation(text: &str) -> Result<ConversationId, String> {
     let id = Some(text).filter(|text| text.len() == 32).and_then(|text| u128::from_str_radix(text, 16).ok());
     let id = id.map(ConversationId).filter(|id| id.name().is_some());

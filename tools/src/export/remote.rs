@@ -1,7 +1,7 @@
-//! A cut of a running node as a disk: its files, read through the connection.
+//! Exposes a running node's snapshot as a read-only disk, whose files are read over the connection.
 //!
-//! What always holds: nothing can be changed through it; a file is read in pieces, one of which is kept, so that reading it
-//! from front to back asks for each piece once. It blocks: not for async workers.
+//! Files are read in chunks and the last chunk is cached, so a sequential read requests each chunk once. Calls block:
+//! do not make them on async worker threads.
 
 use std::io;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use logstore::io::{DataFile, Disk};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-/// Bytes asked for at a time when less would do: some blocks of records.
+/// Minimum bytes per read request: several record blocks.
 const PIECE_BYTES: usize = 128 << 10;
 
-/// Bytes of entries asked for at a time.
+/// Bytes of entries per request.
 const ENTRIES_BYTES: usize = 512 << 10;
 
 /// An export of a running node; closed when it is dropped.
@@ -31,7 +31,7 @@ pub struct Remote {
 }
 
 impl Remote {
-    /// Cuts the node's shards and waits until that is in files.
+    /// Takes a snapshot of the node's shards and waits until it is in segment files.
     pub fn open(
         connection: Connection,
         runtime: &Handle,
@@ -43,17 +43,17 @@ impl Remote {
         Ok(Arc::new(Remote { connection, runtime: runtime.clone(), exported, lengths }))
     }
 
-    /// The cut.
+    /// Returns the snapshot's description.
     pub fn exported(&self) -> &Exported {
         &self.exported
     }
 
-    /// Bytes of a file from `offset` on, at least one unless it ends there.
+    /// Reads from a file at `offset`. Returns at least one byte, except at the end of the file.
     pub fn read(&self, path: &str, offset: u64, bytes: usize) -> Result<Bytes, Error> {
         self.runtime.block_on(self.connection.read_export(self.exported.export, path, offset, bytes))
     }
 
-    /// Entries of a shard's log above `after` up to `upto`, from the first on; none if the node no longer has it.
+    /// Reads a prefix of a shard's entries in `(after, upto]`. Returns none if the node no longer has the first.
     pub fn entries(&self, shard: ShardId, after: LogIndex, upto: LogIndex) -> Result<Vec<Entry>, Error> {
         self.runtime.block_on(self.connection.read_entries(shard, after, upto, ENTRIES_BYTES))
     }
@@ -66,7 +66,7 @@ impl Remote {
 
 impl Drop for Remote {
     fn drop(&mut self) {
-        // The node lets go by itself if it cannot be told.
+        // If this request fails, the node releases the export by itself.
         let _ = self.runtime.block_on(self.connection.close_export(self.exported.export));
     }
 }
@@ -79,7 +79,7 @@ struct RemoteFile {
     remote: Arc<Remote>,
     path: String,
     bytes: u64,
-    /// The piece read last, and where it begins.
+    /// Offset and bytes of the last chunk read.
     piece: Mutex<(u64, Bytes)>,
 }
 

@@ -1,7 +1,9 @@
-//! Turns the lines of a verified input into the content of new shards: records as they come, rows table by table, for rows
-//! are sealed in the order of keys and the lines that stand for them lie in another.
+//! Converts a verified input into the content of new shards.
 //!
-//! What always holds: what is read again is compared with what was verified: an input that changed meanwhile is refused.
+//! Records are passed on in input order. Rows take one pass per table, because they are sealed in key order, which
+//! differs from the order of their lines.
+//!
+//! Invariant: each pass is checked against the verified hash, so an input that has changed is refused.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -19,10 +21,10 @@ use crate::jsonl::read::Lines;
 use crate::jsonl::removed::drop_copies;
 use crate::jsonl::verify::Verified;
 
-/// Of each user until when messages were erased.
+/// For each user, the time up to which their messages were erased.
 pub type Erased = BTreeMap<UserId, TimeMs>;
 
-/// Gives the records, without the bodies of what was erased.
+/// Adds the records to `content`, without the bodies of erased messages.
 pub fn records(
     input: impl BufRead,
     verified: &Verified,
@@ -57,9 +59,9 @@ pub fn without_erased(mut record: SealedRecord, erased: &Erased) -> SealedRecord
     record
 }
 
-/// Gives the rows, in the order of their keys.
+/// Adds the rows to `content` in key order.
 pub fn rows(input: &mut File, verified: &Verified, content: &mut Content<'_>) -> anyhow::Result<()> {
-    // In the order of their tables.
+    // One pass per table, in table order.
     type Pass = fn(&mut Rows<'_, '_>, Line) -> anyhow::Result<()>;
     let passes: [Pass; 8] = [
         |rows, line| rows.conversation(line),
@@ -79,7 +81,7 @@ pub fn rows(input: &mut File, verified: &Verified, content: &mut Content<'_>) ->
             pass(&mut rows, line)?;
         }
         rows.flush()?;
-        // Without records the end is at the end of the head.
+        // If there are no records, the end line directly follows the head.
         if lines.hash_before() != verified.head_hash {
             bail!("the input has changed since it was verified");
         }
@@ -90,9 +92,9 @@ pub fn rows(input: &mut File, verified: &Verified, content: &mut Content<'_>) ->
 struct Rows<'c, 'a> {
     verified: &'c Verified,
     content: &'c mut Content<'a>,
-    /// The one whose members come.
+    /// The conversation that the following lines belong to.
     conversation: ConversationId,
-    /// A row of which more may come.
+    /// A row that later lines may still extend.
     waiting: Option<(Key, Row)>,
 }
 
@@ -105,7 +107,7 @@ impl Rows<'_, '_> {
         Ok(self.content.row(id, &Key::Conversation(id), &row)?)
     }
 
-    /// The note of how long its messages last, for merges.
+    /// Adds the note of a conversation's message lifetimes, which compaction uses.
     fn lifetimes(&mut self, line: Line) -> anyhow::Result<()> {
         let Line::Conversation(conversation) = line else { return Ok(()) };
         let id = ConversationId(conversation.conversation.0);
@@ -157,7 +159,7 @@ impl Rows<'_, '_> {
         Ok(())
     }
 
-    /// The row of a key, to be added to; the one before it is complete.
+    /// Returns the row for `key` to extend, first flushing a pending row with another key.
     fn of(&mut self, key: Key, new: impl FnOnce() -> Row) -> anyhow::Result<&mut Row> {
         if self.waiting.as_ref().is_none_or(|(waiting, _)| *waiting != key) {
             self.flush()?;

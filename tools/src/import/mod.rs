@@ -1,11 +1,14 @@
-//! `skein import`: an export becomes a new node's data directory, with every id, seq_id, ordinal and time it had.
+//! `skein import`: turns an export into a new node's data directory, preserving every id, seq_id, ordinal and time.
 //!
 //! ```text
 //! input --> verified whole --> segments, journal --> identity        a node starts on it only after the last step
 //! ```
 //!
-//! What always holds: nothing is made before the whole input was verified; what is interrupted leaves a directory that no node
-//! starts on and that the next attempt clears; memory is bounded by accounts and conversations, not by records.
+//! Invariants:
+//!
+//! - Nothing is created until the whole input is verified.
+//! - An interrupted import leaves a directory that no node starts on and that the next attempt clears.
+//! - Memory use depends on the number of accounts and conversations, not of records.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Seek, Write};
@@ -34,12 +37,12 @@ use crate::output::{Globals, Printer, Row};
 mod fill;
 mod live;
 
-/// Shards of a new node, unless told otherwise: a large cluster's, and a dev node's.
+/// Default shard counts for a production node and for a dev node.
 const SHARDS: u16 = 64;
 const SHARDS_DEV: u16 = 4;
-/// The first files of the journal: a node makes larger ones when it needs them.
+/// Size of the initial journal files. A node creates larger ones when it needs them.
 const JOURNAL_FILE_BYTES: u64 = 4 << 20;
-/// Read at a time.
+/// Size of the read buffer.
 const BUFFER_BYTES: usize = 1 << 20;
 
 /// Arguments.
@@ -54,37 +57,40 @@ const BUFFER_BYTES: usize = 1 << 20;
     and keys are not exported. With --live nobody sees a conversation before all of it is there; an import that was\n\
     interrupted goes on when it is run again.")]
 pub struct Args {
-    /// What `skein export` wrote: JSON lines (`-`: standard input), or a directory, of which the newest save is taken
+    /// Output of `skein export`: JSON lines (`-` for standard input) or a backup directory
+    ///
+    /// From a directory, the newest backup is imported.
     #[arg(value_name = "PATH")]
     path: PathBuf,
-    /// The data directory to make; with --live that of the running node, for its admin key
+    /// Data directory to create; with --live, the running node's, for its admin key
     #[arg(long, value_name = "D", required_unless_present = "admin_key")]
     data_dir: Option<PathBuf>,
-    /// Into a running cluster instead, into conversations that are empty there
+    /// Import into a running cluster, where the conversations must be empty or absent
     #[arg(long, conflicts_with_all = ["shards", "dev"])]
     live: bool,
-    /// Give up an import into a running cluster that was interrupted: of conversations that are not whole nothing stays
+    /// Abort an interrupted live import and remove its incomplete conversations
     #[arg(long, requires = "live")]
     abort: bool,
-    /// The admin key of the running cluster
+    /// Admin key file of the running cluster
     #[arg(long, value_name = "FILE", requires = "live", conflicts_with = "data_dir")]
     admin_key: Option<PathBuf>,
-    /// How many shards it has [default: 64, with --dev 4]
+    /// Number of shards [default: 64, or 4 with --dev]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=4096))]
     shards: Option<u16>,
-    /// Make it a directory for `skein server --dev`
+    /// Create a directory for `skein server --dev`
     #[arg(long)]
     dev: bool,
-    /// Leave out messages that were erased, as any save in this directory of backups knows; one that is imported is such
-    /// a directory itself
+    /// Leave out messages that any backup in this directory records as erased
+    ///
+    /// When the input is a backup directory, its own erasures always apply.
     #[arg(long, value_name = "PATH")]
     erasures: Option<PathBuf>,
-    /// Only verify the input; with --live say what would be done, too
+    /// Only verify the input; with --live, also report what would be done
     #[arg(long)]
     dry_run: bool,
 }
 
-/// What was imported.
+/// Summary of an import.
 #[derive(Serialize)]
 struct Summary {
     data_dir: String,
@@ -107,7 +113,7 @@ impl Row for Summary {
     }
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: Args, globals: &Globals) -> Outcome {
     let mut printer = Printer::new(globals);
     let mut input = open(&args.path)?;
@@ -140,7 +146,7 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
     })
 }
 
-/// The input as a file that can be read more than once.
+/// Opens the input as a seekable file, spooling it to a temporary file if necessary.
 fn open(path: &Path) -> Result<File, Failure> {
     if path != Path::new("-") && !path.is_dir() {
         return Ok(File::open(path).with_context(|| format!("cannot read {}", path.display()))?);
@@ -158,7 +164,7 @@ fn open(path: &Path) -> Result<File, Failure> {
     Ok(spool)
 }
 
-/// What is to be left out, as backups know.
+/// Collects the erasures recorded in backups.
 fn erasures(args: &Args) -> anyhow::Result<fill::Erased> {
     let mut erased = fill::Erased::new();
     for path in args.erasures.iter().chain(Some(&args.path).filter(|path| path.is_dir())) {
@@ -176,7 +182,7 @@ fn verify_file(input: &mut File) -> anyhow::Result<Verified> {
     Ok(verify(&mut reader, &mut || ())?)
 }
 
-/// Makes the data directory; states its history.
+/// Creates the data directory and returns its history id.
 fn lay_out(
     data_dir: &Path,
     dev: bool,
@@ -219,20 +225,21 @@ fn lay_out(
     Ok(format!("{:032x}", dir.finish_as(identity)?.history.0))
 }
 
-/// Far enough back that the dedup window is as long as apply promises when a node starts: two minutes, and what clocks may be off.
+/// Returns a time far enough back that the dedup window has its guaranteed length at startup: two minutes plus clock
+/// skew.
 fn minutes_ago() -> anyhow::Result<TimeMs> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
     Ok(TimeMs((now.as_millis() as u64).saturating_sub(180_000)))
 }
 
-/// Makes the journal behind what was laid out.
+/// Creates the journal that continues from the new segments.
 pub fn plant(disk: &Arc<dyn Disk>, node: NodeId, planted: &[founding::Planted]) -> anyhow::Result<()> {
     let salt_seed = rand::random();
     let options = JournalOptions { file_bytes: JOURNAL_FILE_BYTES, salt_seed, ..JournalOptions::default() };
     founding::plant(disk, options, node, planted).map_err(|error| anyhow!(error))
 }
 
-/// Reads a file from where it is, told to a progress bar.
+/// Reads a file from its current position and reports the bytes to `progress`.
 fn counted<'a>(input: &'a File, progress: &'a Progress) -> BufReader<Counted<'a>> {
     BufReader::with_capacity(BUFFER_BYTES, Counted { input, progress })
 }

@@ -1,6 +1,6 @@
-//! Accounts, whose names are, and what accounts know of each other, as lines and as rows of state.
+//! Converts accounts, names and relations between JSON lines and state rows.
 //!
-//! What always holds: what is the cluster's own (open sessions, answers under way) has no line.
+//! Invariant: cluster-specific state (open sessions, pending responses) is not exported.
 
 use std::sync::Arc;
 
@@ -18,18 +18,18 @@ use super::value::{Base64, Hex, Number};
 pub struct Account {
     /// Its id.
     pub user: Number,
-    /// What it calls itself.
+    /// Its name.
     pub name: String,
     /// argon2id PHC string; empty: no password.
     pub password_phc: String,
     /// When it was created.
     pub created_ms: u64,
-    /// Profile, friends, who is blocked: the end of its row as it is sealed; left out: nothing.
+    /// Profile, friends and blocked users, encoded as in the last part of the sealed row. Omitted if there are none.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub person: Option<Base64>,
 }
 
-/// Whose a name is.
+/// The owner of a name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Name {
@@ -43,20 +43,20 @@ pub struct Name {
     pub claimed_ms: u64,
 }
 
-/// A user's side of a 1:1, at its home.
+/// A user's side of a 1:1, as stored on their home shard.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Relation {
-    /// Whose.
+    /// The user.
     pub user: Number,
-    /// The other.
+    /// The other user.
     pub peer: Number,
-    /// Whether there is such an account.
+    /// Whether the other user's account exists.
     pub exists: bool,
 }
 
 impl Account {
-    /// Of a row; who is signed in is the cluster's own.
+    /// Converts a row, leaving out its sessions.
     pub fn of(user: UserId, row: &UserRow) -> Account {
         let UserRow { name, password_phc, created, sessions: _, sign_outs: _, person } = row;
         Account {
@@ -68,7 +68,7 @@ impl Account {
         }
     }
 
-    /// The row it stands for; whatever a verified line says is in it.
+    /// Converts to a row. Nothing in a verified line is lost.
     pub fn row(self) -> UserRow {
         let person = self.person().ok().flatten().map(Arc::new);
         let Account { user: _, name, password_phc, created_ms, person: _ } = self;
@@ -76,7 +76,7 @@ impl Account {
         UserRow { name, password_phc, created, sessions, sign_outs: 0, person }
     }
 
-    /// Who is behind it, as of the entry that an import begins with.
+    /// Decodes the personal data, dated to the first entry of an import.
     pub fn person(&self) -> Result<Option<Person>, Malformed> {
         let person = self.person.as_ref().map(|person| Person::decode(&person.0)).transpose()?;
         Ok(person.map(|person| person.as_of(CONTENT_INDEX)))
@@ -84,12 +84,12 @@ impl Account {
 }
 
 impl Name {
-    /// Of a row.
+    /// Converts a row.
     pub fn of(name: String, row: &NameRow) -> Name {
         Name { name, user: Number(row.user.0), request: Hex(row.request.0), claimed_ms: row.claimed.0 }
     }
 
-    /// The row it stands for.
+    /// Converts to a row.
     pub fn row(&self) -> NameRow {
         let (user, request) = (UserId(self.user.0), ClientMsgId(self.request.0));
         NameRow { user, request, confirmed: true, claimed: TimeMs(self.claimed_ms) }
@@ -97,7 +97,7 @@ impl Name {
 }
 
 impl Relation {
-    /// Of a row; nothing of one whose answer is under way, so that whoever is asked again asks again.
+    /// Converts a row. Returns `None` while the peer lookup is pending, so that the next request repeats it.
     pub fn of(user: UserId, peer: UserId, row: &RelationRow) -> Option<Relation> {
         let exists = match row.peer {
             Peer::Known => true,
@@ -107,7 +107,7 @@ impl Relation {
         Some(Relation { user: Number(user.0), peer: Number(peer.0), exists })
     }
 
-    /// The row it stands for.
+    /// Converts to a row.
     pub fn row(&self) -> RelationRow {
         RelationRow { peer: if self.exists { Peer::Known } else { Peer::Unknown } }
     }

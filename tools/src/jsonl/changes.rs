@@ -1,7 +1,7 @@
-//! What has become of the messages of a conversation, as lines: edits and reactions, and who reacted.
+//! JSON lines for the edits and reactions of a conversation's messages, and for the users who reacted.
 //!
-//! What always holds: what was recalled, erased or trimmed has no line; which of a reactor's changes could still be asked for again is not
-//! said, for that is a matter of minutes.
+//! Invariant: recalled, erased and trimmed messages have no line. The state that detects retried reactions is not
+//! exported, because it matters only for minutes.
 
 use logstore::id::{LogIndex, SeqId, UserId};
 use sequencer::state::{Changed, Reaction, Reactor, ReactorsRow};
@@ -9,32 +9,32 @@ use serde::{Deserialize, Serialize};
 
 use super::value::Number;
 
-/// What has become of a message of the conversation before it.
+/// Edits and reactions of one message in the preceding conversation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ChangedLine {
-    /// Its place.
+    /// The message's seq_id.
     pub seq: u64,
     /// The records that edited it.
     pub edits: Vec<u64>,
-    /// What it has been reacted with, and how often; of what nobody uses any more: 0.
+    /// Each reaction and its count, which is 0 if nobody uses it any more.
     pub reactions: Vec<(String, u32)>,
 }
 
-/// Somebody who reacted to a message of the conversation before it.
+/// A user who reacted to a message in the preceding conversation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReactorLine {
-    /// The message's place.
+    /// The message's seq_id.
     pub seq: u64,
-    /// Who.
+    /// The user.
     pub user: Number,
-    /// With what: bit n is that of the message's reaction n.
+    /// Their reactions: bit n stands for the message's reaction n.
     pub reactions: u32,
 }
 
 impl ChangedLine {
-    /// Of a row's part.
+    /// Converts one element of a row.
     pub fn of(changed: &Changed) -> ChangedLine {
         ChangedLine {
             seq: changed.seq.0,
@@ -43,7 +43,7 @@ impl ChangedLine {
         }
     }
 
-    /// What it stands for.
+    /// Converts to an element of a row.
     pub fn changed(self) -> Changed {
         let reaction = |(text, count): (String, u32)| Reaction { text, count };
         Changed {
@@ -57,19 +57,19 @@ impl ChangedLine {
 }
 
 impl ReactorLine {
-    /// Of a row's part; nothing of somebody who has taken everything back.
+    /// Converts one element of a row. Returns `None` if the user has removed all their reactions.
     pub fn of(seq: SeqId, reactor: &Reactor) -> Option<ReactorLine> {
         let Reactor { user, reactions, .. } = *reactor;
         (reactions != 0).then_some(ReactorLine { seq: seq.0, user: Number(user.0), reactions })
     }
 
-    /// What it stands for.
+    /// Converts to an element of a row.
     pub fn reactor(&self) -> (SeqId, Reactor) {
         let reactor = Reactor { user: UserId(self.user.0), reactions: self.reactions, ..Reactor::default() };
         (SeqId(self.seq), reactor)
     }
 
-    /// By which they ascend: as rows are sealed.
+    /// Returns the sort key of these lines, which follows the order of sealed rows.
     pub fn place(&self) -> (u64, u8, u64) {
         (self.seq, ReactorsRow::part_of(UserId(self.user.0)), self.user.0)
     }

@@ -1,6 +1,7 @@
-//! Conversations as lines and as rows of state: 1:1s and groups, and what was removed of them.
+//! Converts conversations (1:1s and groups) and their removal state between JSON lines and state rows.
 //!
-//! What always holds: what nobody sees has no line; where in the log something happened is not said, for another cluster's log is another.
+//! Invariants: invisible conversations are not exported. Neither are log indexes, which mean nothing in another
+//! cluster.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use super::value::{Hex, Number};
 pub struct Conversation {
     /// Its id.
     pub conversation: Hex,
-    /// Its newest record; 0: none.
+    /// The newest seq_id, or 0 if it has no records.
     pub last_seq: u64,
     /// Countable messages in it.
     pub last_ordinal: u64,
@@ -27,60 +28,60 @@ pub struct Conversation {
     /// A 1:1's grants.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub direct: Option<Direct>,
-    /// What only groups have.
+    /// Fields that only groups have.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub group: Option<Group>,
-    /// What was removed of it, and how long it keeps its records.
+    /// Removal and retention state.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub upkeep: Option<Box<Keep>>,
-    /// What a group says beside its name.
+    /// A group's settings.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub settings: Option<Settings>,
 }
 
-/// What was removed of a conversation, and how long it keeps its records.
+/// A conversation's removal and retention state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Keep {
-    /// The first record that was not trimmed; 0: none was.
+    /// The first record that was not trimmed, or 0 if nothing was trimmed.
     pub before: u64,
     /// Countable messages trimmed.
     pub ordinal: u64,
     /// The time of the last record trimmed.
     pub time_ms: u64,
-    /// Messages recalled above that: seq, ordinal, sender.
+    /// Recalled messages above the trim point: seq, ordinal, sender.
     pub recalled: Vec<(u64, u64, Number)>,
-    /// How long it keeps its records; left out: as the configuration says.
+    /// Its retention. Omitted if the configured retention applies.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub retention: Option<Retention>,
     /// The first and the last message that was edited or reacted to.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub changed: Option<(u64, u64)>,
-    /// From which records on messages last so many milliseconds; 0: for ever.
+    /// Message lifetimes: the first seq_id each applies to, and its length in milliseconds (0 is unlimited).
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub lifetimes: Vec<(u64, u64)>,
-    /// What the two of a 1:1 have begun to write.
+    /// Drafts of the two users of a 1:1.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub drafts: Vec<(Number, String)>,
 }
 
-/// How long records are kept; both 0: for ever.
+/// How long records are kept. If both fields are 0, they are kept forever.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Retention {
-    /// Older ones may go.
+    /// Records older than this may be trimmed.
     pub age_ms: u64,
-    /// So many stay.
+    /// Number of newest records to keep.
     pub records: u64,
 }
 
-/// A 1:1's grants: bit 0 of each is what the lower user's home says, bit 1 what the higher's.
+/// A 1:1's grants. In each field, bit 0 comes from the lower user's home shard and bit 1 from the higher user's.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Direct {
-    /// Which homes let the lower user send.
+    /// Which home shards let the lower user send.
     pub low: u8,
-    /// Which homes let the higher user send.
+    /// Which home shards let the higher user send.
     pub high: u8,
 }
 
@@ -90,20 +91,21 @@ pub struct Direct {
 pub struct Group {
     /// Its name.
     pub name: String,
-    /// Who owns it.
+    /// Its owner.
     pub owner: Number,
-    /// Who created it.
+    /// Its creator.
     pub creator: Number,
     /// The request that created it.
     pub request: Hex,
-    /// Hash of what was asked for then.
+    /// Hash of the creation request.
     pub asked: Number,
-    /// When.
+    /// Creation time.
     pub created_ms: u64,
 }
 
 impl Conversation {
-    /// Of a row; nothing of a 1:1 that is not open, nor of what is being imported or was given up: nobody sees it.
+    /// Converts a row. Returns `None` for an invisible conversation: a 1:1 that is not open, or an unfinished or
+    /// aborted import.
     pub fn of(id: ConversationId, row: &ConversationRow) -> Option<Conversation> {
         if row.direct.is_some_and(|direct| !direct.is_open()) || row.is_hidden() {
             return None;
@@ -120,7 +122,7 @@ impl Conversation {
         })
     }
 
-    /// The row it stands for, changed last by an entry; a group has so many members.
+    /// Converts to a row that was last changed at `changed_at`. `member_count` applies to groups.
     pub fn row(self, changed_at: LogIndex, member_count: u32) -> ConversationRow {
         ConversationRow {
             last_seq: SeqId(self.last_seq),
@@ -136,7 +138,7 @@ impl Conversation {
 }
 
 impl Keep {
-    /// Of a row; nothing if it says nothing but that it was imported.
+    /// Converts a row. Returns `None` if it holds only an import marker.
     fn of(row: &Upkeep) -> Option<Keep> {
         let own = Upkeep { import: None, ..row.clone() };
         if own.is_empty() && row.import.is_some() {
@@ -175,7 +177,7 @@ impl Keep {
         }
     }
 
-    /// How long messages last.
+    /// Returns the message lifetimes.
     pub fn lifetimes(&self) -> Vec<Lifetime> {
         self.lifetimes.iter().map(|(from, ms)| Lifetime { from: SeqId(*from), ms: *ms }).collect()
     }

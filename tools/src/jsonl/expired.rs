@@ -1,29 +1,29 @@
-//! Messages that have disappeared have no content in the lines, nor has what was edited into them, whether or not files have followed.
+//! Removes the content of expired messages and their edits from an export, even if the files still contain it.
 //!
-//! What always holds: records come in order, and of those that last equally long the older ones go first; so of each lifetime only the newest
-//! message is remembered that is over.
+//! Records arrive in order, and among messages with the same lifetime the older ones expire first. It is therefore
+//! enough to remember the newest expired message of each lifetime.
 
 use logstore::Lifetime;
 use logstore::id::{ConversationId, SeqId, TimeMs};
 use logstore::segment::{SealedBody, SealedRecord};
 use sequencer::state::changed_by;
 
-/// What is over of the conversation whose records come.
+/// Expiry state of the conversation being exported.
 #[derive(Default)]
 pub struct Expired {
     now: TimeMs,
     conversation: Option<ConversationId>,
-    /// Of each lifetime the newest message that is over.
+    /// The newest expired message of each lifetime.
     newest: Vec<SeqId>,
 }
 
 impl Expired {
-    /// It is judged by a log's time, or by a later one.
+    /// Advances the time against which expiry is checked. It never goes backwards.
     pub fn note_time(&mut self, time: TimeMs) {
         self.now = self.now.max(time);
     }
 
-    /// Takes the content of the next record, if its time is over or that of the message it changes.
+    /// Removes the next record's body if it, or the message that it changes, has expired.
     pub fn hide(&mut self, lifetimes: &[Lifetime], record: &mut SealedRecord) {
         if self.conversation != Some(record.conversation) {
             (self.conversation, self.newest) = (Some(record.conversation), vec![SeqId(0); lifetimes.len()]);

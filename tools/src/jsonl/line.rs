@@ -1,7 +1,6 @@
-//! One line: its kinds, and what the first and the last say.
+//! The kinds of line in an export, including the header and the trailer.
 //!
-//! What always holds: times are milliseconds since 1970; a line that is parsed and written again is the same bytes, or it was not in
-//! the canonical form.
+//! Invariants: times are Unix milliseconds. A line is canonical if parsing and rewriting it gives the same bytes.
 
 use logstore::segment::Item;
 use serde::{Deserialize, Serialize};
@@ -19,31 +18,31 @@ pub const FORMAT: u32 = 1;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Line {
-    /// The first.
+    /// The first line.
     Export(Header),
     /// An account.
     Account(Account),
-    /// Whose a name is.
+    /// The owner of a name.
     Name(Name),
-    /// What an account knows of another.
+    /// A user's side of a 1:1.
     Relation(Relation),
     /// A conversation; its members follow.
     Conversation(Conversation),
-    /// A member of the conversation before it.
+    /// A member of the preceding conversation.
     Member(Member),
-    /// What has become of a message of the conversation before it; these follow its members.
+    /// Edits and reactions of a message in the preceding conversation. These lines follow its members.
     Changed(ChangedLine),
-    /// Who reacted to one; these follow those.
+    /// A user who reacted to a message. These lines follow the `Changed` lines.
     Reactor(ReactorLine),
     /// A record.
     Record(Record),
-    /// Where records were.
+    /// A range of trimmed records.
     Trimmed(Trimmed),
-    /// The last.
+    /// The last line.
     End(End),
 }
 
-/// What the first line says.
+/// The first line of an export.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Header {
@@ -53,7 +52,7 @@ pub struct Header {
     pub complete: bool,
 }
 
-/// What the last line says of all before it.
+/// The last line: counts and a hash of all earlier lines.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct End {
@@ -63,23 +62,23 @@ pub struct End {
     pub accounts: u64,
     /// Conversations.
     pub conversations: u64,
-    /// Members of them.
+    /// Members of those conversations.
     pub members: u64,
-    /// Records, trimmed ones left out.
+    /// Records, excluding trimmed ones.
     pub records: u64,
     /// BLAKE3 of the bytes of all lines before this one.
     pub blake3: String,
 }
 
 impl Line {
-    /// The line's bytes, its end included.
+    /// Serializes the line, including its newline.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = serde_json::to_vec(self).expect("a line is plain data");
         bytes.push(b'\n');
         bytes
     }
 
-    /// Of a record or where some were.
+    /// Converts a record or a trimmed range.
     pub fn of_item(item: &Item) -> Line {
         match item {
             Item::Record(record) => Line::Record(Record::of(record)),
@@ -89,7 +88,7 @@ impl Line {
 }
 
 impl End {
-    /// One more line.
+    /// Adds a line to the counts.
     pub fn count(&mut self, line: &Line) {
         self.lines += 1;
         match line {

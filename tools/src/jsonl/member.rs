@@ -1,6 +1,6 @@
-//! Members of conversations as lines and as rows of state, and what each keeps for himself.
+//! Converts conversation members and their per-user settings between JSON lines and state rows.
 //!
-//! What always holds: an interval whose end is 0 is open.
+//! An interval whose end is 0 is open.
 
 use std::sync::Arc;
 
@@ -11,21 +11,21 @@ use serde::{Deserialize, Serialize};
 
 use super::value::{Number, is_default};
 
-/// Somebody who is or was in the conversation before it.
+/// A current or former member of the preceding conversation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Member {
-    /// Who.
+    /// The user.
     pub user: Number,
     /// owner, admin or member.
     pub role: RoleName,
-    /// Nothing before it is shown.
+    /// The first record visible to the member.
     pub visible_from: u64,
-    /// Received up to here.
+    /// Delivered position.
     pub delivered: u64,
-    /// Read up to here.
+    /// Read position.
     pub read: u64,
-    /// Countable messages up to there.
+    /// Countable messages up to the read position.
     pub read_ordinal: u64,
     /// Countable messages before the current interval.
     pub join_ordinal: u64,
@@ -33,55 +33,55 @@ pub struct Member {
     pub left_ordinal: u64,
     /// The time of the last leave.
     pub left_ms: u64,
-    /// From which record to before which; an end of 0: open.
+    /// Membership intervals: inclusive start and exclusive end. An end of 0 means open.
     pub intervals: Vec<(u64, u64)>,
-    /// What only the member himself sees.
+    /// Settings that only this member sees.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub personal: Option<Personal>,
-    /// What he is called in the group; empty: as everywhere.
+    /// Nickname in the group, or empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub nickname: String,
-    /// The record of the announcement that he has confirmed; 0: none.
+    /// The record of the announcement that the member confirmed, or 0.
     #[serde(default, skip_serializing_if = "is_default")]
     pub confirmed: u64,
 }
 
-/// What a member keeps of a conversation for himself.
+/// A member's per-user conversation settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Personal {
-    /// Lists begin with it.
+    /// Pinned to the top of the list.
     pub pinned: bool,
-    /// Muted until then; 0: not.
+    /// Muted until this time; 0 if not muted.
     pub muted_until_ms: u64,
-    /// Put away.
+    /// Archived.
     pub archived: bool,
     /// Marked as unread.
     pub unread: bool,
     /// Records that are not shown.
     pub hidden: Vec<u64>,
-    /// Not in his lists as long as it has had fewer countable messages.
+    /// The conversation is hidden from the member's list while it has fewer countable messages than this.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub hidden_below: Option<u64>,
-    /// What he has begun to write in a group.
+    /// The member's draft in a group.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub draft: Option<String>,
 }
 
-/// What a member may do.
+/// A member's role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RoleName {
-    /// Everything.
+    /// May do everything.
     Owner,
-    /// Adds and removes members.
+    /// May add and remove members.
     Admin,
-    /// Sends.
+    /// May send messages.
     Member,
 }
 
 impl Member {
-    /// Of a row.
+    /// Converts a row.
     pub fn of(user: UserId, row: &MemberRow) -> Member {
         Member {
             user: Number(user.0),
@@ -104,7 +104,7 @@ impl Member {
         }
     }
 
-    /// The row it stands for, changed last by an entry.
+    /// Converts to a row that was last changed at `changed_at`.
     pub fn row(&self, changed_at: LogIndex) -> MemberRow {
         let interval = |&(join, end): &(u64, u64)| Interval { join: SeqId(join), end: (end > 0).then_some(SeqId(end)) };
         let (nickname, confirmed) = (self.nickname.clone(), SeqId(self.confirmed));
@@ -129,14 +129,14 @@ impl Member {
         }
     }
 
-    /// Whether it is a member now.
+    /// Whether the user is currently a member.
     pub fn is_active(&self) -> bool {
         self.intervals.last().is_some_and(|(_, end)| *end == 0)
     }
 }
 
 impl Personal {
-    /// Whether a row could say it.
+    /// Whether these settings form a valid row.
     pub fn is_possible(&self) -> bool {
         let ascends = self.hidden.is_sorted_by(|one, next| one < next);
         let is_draft = self.draft.as_deref().is_none_or(is_draft);
@@ -160,7 +160,7 @@ impl Personal {
     }
 }
 
-/// Whether somebody can have begun to write this.
+/// Whether `text` has a valid length for a draft.
 pub fn is_draft(text: &str) -> bool {
     (1..=PersonalRow::DRAFT_BYTES_MAX).contains(&text.len())
 }

@@ -1,12 +1,12 @@
-//! Conversations and accounts as JSON lines: one form, whatever the cluster they come from.
+//! The JSON lines export format for conversations and accounts, which is independent of the source cluster.
 //!
-//! [`line`](mod@line) says what a line is, and one file for each kind how it stands for rows of state or records: [`account`],
-//! [`conversation`] with `settings`, `member`, [`changes`], [`record`]; [`value`] how ids and bytes are written.
-//! [`write`](fn@write) makes all lines from sealed shards, [`read`] takes them in one by one, and [`verify`] says whether they make
-//! sense together. Drawn in `docs/format.md`.
+//! [`line`](mod@line) defines the kinds of line. One module per kind converts it to and from state rows or records:
+//! [`account`], [`conversation`] with `settings`, `member`, [`changes`] and [`record`]. [`value`] encodes ids and
+//! bytes. [`write`](fn@write) generates the lines from sealed shards, [`read`] parses them one by one, and [`verify`]
+//! checks that they are consistent. See `docs/format.md`.
 //!
-//! What always holds: the lines are a function of what is in them, not of shards, nodes, log positions or the moment they were made
-//! in; what was imported is exported as the same bytes.
+//! Invariants: the lines depend only on the content, not on shards, nodes, log positions or the time of the export.
+//! Importing and exporting again yields the same bytes.
 
 pub mod account;
 pub mod changes;

@@ -1,22 +1,22 @@
-//! Reads lines back, each named by its number.
+//! Parses the lines of an export and reports errors by line number.
 //!
-//! What always holds: a line that is too long takes no memory; one that is not in the canonical form is refused, for it would
-//! not be exported as it came.
+//! Invariants: an overlong line is refused once it reaches the size limit, which bounds memory. A line that is not
+//! canonical is refused, because it would not be exported again as the same bytes.
 
 use std::io::{BufRead, Read};
 
 use super::line::Line;
 
-/// A body of 16 MiB of which every byte is escaped, and its head.
+/// Enough for a 16 MiB body with every byte escaped, plus the other fields.
 const LINE_BYTES_MAX: u64 = 100 << 20;
 
-/// What is wrong with an input, and where.
+/// An error in the input, with its line number.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {what}")]
 pub struct BadLine {
-    /// Its number, from 1.
+    /// Line number, starting at 1.
     pub line: u64,
-    /// What is wrong.
+    /// Description of the error.
     pub what: String,
 }
 
@@ -30,7 +30,7 @@ pub struct Lines<R> {
 }
 
 impl<R: BufRead> Lines<R> {
-    /// From an input's beginning, or a place in it: the next line is `number`.
+    /// Starts reading at the input's current position, which counts as line 1.
     pub fn new(input: R) -> Lines<R> {
         Lines { input, number: 0, offset: 0, bytes: Vec::new(), hasher: blake3::Hasher::new() }
     }
@@ -60,23 +60,23 @@ impl<R: BufRead> Lines<R> {
         Ok(Some(line))
     }
 
-    /// Where that line begins.
+    /// Returns the byte offset of the current line.
     pub fn offset(&self) -> u64 {
         self.offset
     }
 
-    /// BLAKE3 of all lines before that one.
+    /// Returns the BLAKE3 hash of all lines before the current one.
     pub fn hash_before(&self) -> blake3::Hash {
         self.hasher.finalize()
     }
 
-    /// Something is wrong with that line.
+    /// Creates an error for the current line.
     pub fn bad(&self, what: String) -> BadLine {
         BadLine { line: self.number, what }
     }
 }
 
-/// Without a place: the line is the place.
+/// Formats a JSON error without its line number, which the caller supplies.
 fn words(error: &serde_json::Error) -> String {
     let words = error.to_string();
     let words = words.split(" at line ").next().unwrap_or_default();

@@ -1,6 +1,7 @@
-//! Records, and where some were, as lines and as they are sealed.
+//! Converts records and trimmed ranges between JSON lines and their sealed form.
 //!
-//! What always holds: a record has one of text, body, removed; its hash is said only where it does not follow from kind and body.
+//! Invariants: a record has exactly one of `text`, `body` and `removed`. Its hash is written only if it cannot be
+//! derived from its kind and body.
 
 use logstore::RecordKind;
 use logstore::id::{BodyHash, ClientMsgId, ConversationId, LogIndex, Ordinal, SeqId, ServerMsgId, TimeMs, UserId};
@@ -14,26 +15,27 @@ use super::value::{Base64, Hex, Number};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Record {
-    /// Where.
+    /// Its conversation.
     pub conversation: Hex,
-    /// Its place there.
+    /// Its seq_id.
     pub seq: u64,
     /// Countable messages up to and including it.
     pub ordinal: u64,
-    /// What it is.
+    /// Its record kind.
     pub kind: u8,
-    /// Who sent it.
+    /// Its sender.
     pub sender: Number,
     /// The id the server gave it.
     pub server_msg_id: Number,
     /// The id its sender gave it.
     pub client_msg_id: Hex,
-    /// When.
+    /// Its log time.
     pub time_ms: u64,
-    /// What tells a retry from another message; left out where it follows from kind and body.
+    /// Body hash, which distinguishes a retry from a different message. Omitted if it can be derived from kind and
+    /// body.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub hash: Option<Number>,
-    /// A body of text.
+    /// The body of a text message.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub text: Option<String>,
     /// Any other body, base64.
@@ -44,15 +46,15 @@ pub struct Record {
     pub removed: bool,
 }
 
-/// Where records were.
+/// A range of trimmed records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Trimmed {
-    /// Where.
+    /// Its conversation.
     pub conversation: Hex,
-    /// The first.
+    /// The first seq_id.
     pub first: u64,
-    /// The last.
+    /// The last seq_id.
     pub last: u64,
     /// Countable messages before the first.
     pub ordinal_before: u64,
@@ -67,7 +69,7 @@ fn is_false(flag: &bool) -> bool {
 }
 
 impl Record {
-    /// Of a sealed record.
+    /// Converts a sealed record.
     pub fn of(record: &SealedRecord) -> Record {
         let (mut text, mut body, mut derived) = (None, None, None);
         if let SealedBody::Kept(bytes) = &record.body {
@@ -93,7 +95,7 @@ impl Record {
         }
     }
 
-    /// The record it stands for, accepted by an entry; or what does not fit together.
+    /// Converts to a sealed record at log index `index`. Fails if the fields are inconsistent.
     pub fn sealed(self, index: LogIndex) -> Result<SealedRecord, &'static str> {
         let kind = RecordKind(self.kind);
         let body = match (self.text, self.body, self.removed) {
@@ -122,7 +124,7 @@ impl Record {
 }
 
 impl Trimmed {
-    /// Of a range.
+    /// Converts a sealed range.
     pub fn of(range: &TrimmedRange) -> Trimmed {
         Trimmed {
             conversation: Hex(range.conversation.0),
@@ -134,7 +136,7 @@ impl Trimmed {
         }
     }
 
-    /// The range it stands for.
+    /// Converts to a sealed range.
     pub fn sealed(&self, index: LogIndex) -> TrimmedRange {
         TrimmedRange {
             conversation: ConversationId(self.conversation.0),

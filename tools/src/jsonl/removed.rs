@@ -1,7 +1,8 @@
-//! What was trimmed, recalled or erased at the cut is so in the lines, whether or not files have followed.
+//! Applies trims, recalls and erasures to an export, even if the files still contain the data.
 //!
-//! What always holds: no body leaves that a reader would not be shown; neighbouring trimmed ranges of a conversation are one line, so
-//! that the lines do not depend on what merges have done. What is being erased is left out here, and so outlives no import.
+//! Invariants: no body is exported that a reader could not see, so messages that are being erased cannot survive
+//! through an import. Adjacent trimmed ranges of a conversation become one line, so that the output does not depend on
+//! compaction.
 
 use std::sync::Arc;
 
@@ -14,17 +15,17 @@ use sequencer::state::{OwnRow, Upkeep, changed_by};
 
 use super::expired::Expired;
 
-/// What was removed at the cut.
+/// The removals in effect at the snapshot.
 #[derive(Default)]
 pub struct Removed {
-    /// Shards in which something is being erased.
+    /// Shards with a pending erasure.
     erasing: Vec<OwnRow>,
     upkeep: HashMap<ConversationId, Arc<Upkeep>>,
     expired: Expired,
 }
 
 impl Removed {
-    /// Notes what a shard says of itself.
+    /// Records a shard's log time and pending erasures.
     pub fn note_shard(&mut self, own: OwnRow) {
         self.expired.note_time(own.time);
         if !own.erasures.list().is_empty() {
@@ -32,19 +33,19 @@ impl Removed {
         }
     }
 
-    /// Notes what a conversation's row says.
+    /// Records a conversation's removal state.
     pub fn note(&mut self, conversation: ConversationId, upkeep: Option<&Arc<Upkeep>>) {
         if let Some(upkeep) = upkeep {
             self.upkeep.insert(conversation, upkeep.clone());
         }
     }
 
-    /// Whether a message is gone.
+    /// Whether a message was removed.
     pub fn has_removed(&self, conversation: ConversationId, seq: SeqId) -> bool {
         self.upkeep.get(&conversation).is_some_and(|upkeep| upkeep.has_removed(seq))
     }
 
-    /// An item as a reader may see it; they come in order.
+    /// Returns an item as a reader would see it. Items must be passed in order.
     pub fn hide(&mut self, item: Item) -> Item {
         let Item::Record(mut record) = item else { return item };
         let upkeep = self.upkeep.get(&record.conversation);
@@ -55,7 +56,7 @@ impl Removed {
         let (shard, index) = (self.erasing.iter().find(|own| own.owns(bucket)), record.index);
         let is_erased = |user| shard.is_some_and(|own| own.erasures.has_removed(user, index));
         let is_gone = |seq| upkeep.is_some_and(|upkeep| upkeep.has_removed(seq));
-        // What was edited into a message goes with it.
+        // Edits are removed along with their message.
         let changes_removed =
             || changed_by(record.kind, record.body.kept().map_or(&[], |body| body)).is_some_and(is_gone);
         if is_gone(record.seq) || (!record.kind.is_made() && is_erased(record.sender)) || changes_removed() {
@@ -79,7 +80,7 @@ pub fn drop_copies(record: &mut SealedRecord, is_erased: impl Fn(UserId) -> bool
     }
 }
 
-/// Makes one of neighbouring trimmed ranges.
+/// Iterator that merges adjacent trimmed ranges.
 pub struct Joined<I> {
     items: I,
     waiting: Option<TrimmedRange>,
@@ -87,7 +88,7 @@ pub struct Joined<I> {
 }
 
 impl<I> Joined<I> {
-    /// Over items in order.
+    /// Wraps an iterator over ordered items.
     pub fn new(items: I) -> Joined<I> {
         Joined { items, waiting: None, next: None }
     }

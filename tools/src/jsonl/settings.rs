@@ -1,4 +1,4 @@
-//! What a group says beside its name and members, as it stands in a conversation's line.
+//! Group settings, as they appear in a conversation's line.
 
 use logstore::id::{SeqId, TimeMs, UserId};
 use sequencer::state::{GroupSettings, JoinLink, Pending, Pin, Silenced};
@@ -7,66 +7,66 @@ use serde::{Deserialize, Serialize};
 
 use super::value::{Hex, Number, is_default};
 
-/// What a group says.
+/// A group's settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {
-    /// Names a picture.
+    /// Reference to the group's picture.
     pub avatar: String,
-    /// What it is about.
+    /// The group's description.
     pub description: String,
-    /// What is announced.
+    /// The current announcement.
     pub announcement: String,
-    /// Who may join without having been added.
+    /// Policy for joining without being added.
     pub joining: JoiningName,
-    /// Whether who joins sees what was before.
+    /// Whether new members see earlier messages.
     pub shows_history: bool,
-    /// Whether only owner and admins write.
+    /// Whether only the owner and admins may post.
     pub admins_post: bool,
-    /// Whether it is at its end.
+    /// Whether the group was dissolved.
     pub dissolved: bool,
-    /// Most members; 0: as many as there may be.
+    /// Maximum number of members; 0 uses the server's limit.
     pub members_max: u32,
-    /// Only owner and admins write before this time.
+    /// Only the owner and admins may post before this time.
     pub muted_until_ms: u64,
-    /// Members who may not write: who, until when.
+    /// Muted members: user, end time.
     pub silenced: Vec<(Number, u64)>,
-    /// Who is invited, or asks: who, by whom, since when.
+    /// Pending invitations and join requests: user, initiator, time.
     pub pending: Vec<(Number, Number, u64)>,
-    /// Between two messages of a member; 0: as often as they like.
+    /// Minimum time between a member's messages; 0 means no limit.
     #[serde(default, skip_serializing_if = "is_default")]
     pub slow_seconds: u32,
-    /// Whether members who may write pin messages, too.
+    /// Whether ordinary members who may post may also pin messages.
     #[serde(default, skip_serializing_if = "is_default")]
     pub members_pin: bool,
-    /// Messages kept in sight: which, by whom, since when.
+    /// Pinned messages: seq_id, pinning user, time.
     #[serde(default, skip_serializing_if = "is_default")]
     pub pins: Vec<(u64, Number, u64)>,
-    /// Links by which users join: a hash of the secret, by whom, until when, how many may still.
+    /// Invite links: hash of the secret, creator, expiry time, remaining uses.
     #[serde(default, skip_serializing_if = "is_default")]
     pub links: Vec<(Hex, Number, u64, u32)>,
     /// The record by which the announcement was made.
     #[serde(default, skip_serializing_if = "is_default")]
     pub announced: u64,
-    /// So many members have confirmed it.
+    /// Number of members who have confirmed the announcement.
     #[serde(default, skip_serializing_if = "is_default")]
     pub confirmed: u32,
 }
 
-/// Who may join without having been added.
+/// Policies for joining without being added.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JoiningName {
-    /// Who is invited.
+    /// Invited users only.
     Invited,
-    /// Also who asks, once an admin agrees.
+    /// Also users who ask to join, once an admin approves.
     Requested,
-    /// Everybody.
+    /// Anyone.
     Open,
 }
 
 impl Settings {
-    /// Of what a row says.
+    /// Converts the settings of a row.
     pub fn of(row: &GroupSettings) -> Settings {
         let joining = match row.joining {
             Joining::Invited => JoiningName::Invited,
@@ -96,7 +96,7 @@ impl Settings {
         }
     }
 
-    /// What the row says that it stands for.
+    /// Converts to the settings of a row.
     pub fn row(self) -> GroupSettings {
         let joining = match self.joining {
             JoiningName::Invited => Joining::Invited,

@@ -1,6 +1,6 @@
-//! How ids and bytes are written in a line.
+//! JSON encodings of ids and bytes.
 //!
-//! What always holds: ids are strings, because JSON's numbers end at 2^53; each is written in one way.
+//! Ids are strings, because JSON numbers are exact only up to 2^53. Each value has one canonical encoding.
 
 use std::fmt;
 use std::str::FromStr;
@@ -75,7 +75,7 @@ impl<'de> Deserialize<'de> for Base64 {
     }
 }
 
-/// What says nothing is not written, as before there was a place for it.
+/// Default values are omitted, so that the output is the same as before the field existed.
 pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

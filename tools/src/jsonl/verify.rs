@@ -1,8 +1,8 @@
-//! Whether lines make sense together: order, contiguity, references, counts, checksum.
+//! Checks an export for consistency: order, contiguity, references, counts and checksum.
 //!
-//! What always holds: what passes can be imported; the first line that does not is named. Memory is bounded by accounts and
-//! conversations, some 60 bytes each, which a node that is to serve them needs many times over, and by the messages of one conversation
-//! that somebody has reacted to.
+//! Invariants: an input that passes can be imported; otherwise the first bad line is reported. Memory use is about 60
+//! bytes per account and conversation, a fraction of what a node needs to serve them, plus the messages with reactions
+//! in one conversation.
 
 use std::io::BufRead;
 
@@ -20,29 +20,29 @@ use super::member::{Member, Personal, is_draft};
 use super::read::{BadLine, Lines};
 use super::record::{Record, Trimmed};
 
-/// Far longer than any name that is let in.
+/// Far longer than any accepted name.
 const NAME_BYTES_MAX: usize = 1024;
 
-/// What an input holds, if it makes sense.
+/// Summary of a valid input.
 #[derive(Debug)]
 pub struct Verified {
     /// Its counts and checksum.
     pub end: End,
-    /// Where records begin.
+    /// Byte offset of the first record.
     pub records_at: u64,
     /// BLAKE3 of the lines before them.
     pub head_hash: blake3::Hash,
-    /// The highest time in it.
+    /// The latest time in the input.
     pub time: TimeMs,
     /// The highest id of a record.
     pub last_record: ServerMsgId,
     /// The highest id of an account.
     pub last_user: UserId,
-    /// Members of each group now.
+    /// Number of current members of each group.
     pub members: HashMap<ConversationId, u32>,
 }
 
-/// Looks at every line; `step` is told of each.
+/// Verifies every line, calling `step` for each.
 pub fn verify(input: impl BufRead, step: &mut dyn FnMut()) -> Result<Verified, BadLine> {
     let mut lines = Lines::new(input);
     let mut verifier = Verifier::default();
@@ -73,7 +73,7 @@ enum Part {
     Records,
 }
 
-/// What a conversation's line says of it.
+/// Summary of a conversation's line.
 struct Head {
     last_seq: u64,
     last_ordinal: u64,
@@ -82,7 +82,7 @@ struct Head {
     members: u32,
 }
 
-/// The conversation whose records come.
+/// The conversation whose records are being read.
 struct Current {
     key: (Bucket, ConversationId),
     seq: u64,
@@ -101,14 +101,14 @@ struct Verifier {
     last_name: Option<String>,
     last_relation: Option<(u64, u64)>,
     heads: HashMap<ConversationId, Head>,
-    /// Conversations that have records, and those of which all have come.
+    /// Number of conversations that have records, and of those whose records have all been read.
     with_records: u64,
     completed: u64,
     conversation: Option<ConversationId>,
     last_member: Option<u64>,
     last_changed: u64,
     last_reactor: Option<(u64, u8, u64)>,
-    /// By message of the conversation: of those who have each reaction, how many are still to come.
+    /// For each message of the current conversation, how many reactors of each reaction are still expected.
     reacted: HashMap<u64, Vec<u32>>,
     current: Option<Current>,
     time_ms: u64,
@@ -117,7 +117,7 @@ struct Verifier {
 
 type Checked = Result<(), String>;
 
-/// Each is of one who has a place there and begins nothing in a row of his own.
+/// Checks that drafts are valid, sorted by user, and belong to a participant of a 1:1 or the owner of a system log.
 fn drafts_are_sound(id: ConversationId, keep: &Keep) -> bool {
     let is_there = |user: u64| match id.name() {
         Some(ConversationName::Direct(low, high)) => user == low.0 || user == high.0,
@@ -215,7 +215,7 @@ impl Verifier {
                 require(line.last_seq > 0, || "a group has a record from its creation on".into())?;
                 self.note_time(group.created_ms);
             }
-            // Of the grants of a system log there is nothing to know: nobody writes there.
+            // A system log's grants need no check, because nobody writes there.
             (Some(ConversationName::System(user)), Some(_), None) => self.exists(user.0)?,
             _ => return Err(format!("{id} is not the id of a 1:1 with its grants, nor of a group with its name")),
         }
@@ -300,7 +300,7 @@ impl Verifier {
         self.exists(line.user.0)
     }
 
-    /// Whoever has reacted to a message of the conversation before was named.
+    /// Checks that every counted reactor of the previous conversation was listed.
     fn all_reacted(&mut self) -> Checked {
         let missing = self.reacted.iter().find(|(_, counts)| counts.iter().any(|count| *count > 0));
         let named =
@@ -317,7 +317,7 @@ impl Verifier {
         self.follows(id, (record.seq, record.seq), (before, record.ordinal), record.time_ms)?;
         let sealed = record.clone().sealed(sequencer::founding::CONTENT_INDEX)?;
         require(sealed.body.len() <= BODY_BYTES_MAX, || format!("a body of more than {BODY_BYTES_MAX} bytes"))?;
-        // Who only asked to join a group has no place among its members.
+        // A user who only asked to join a group is not among its members.
         if record.sender.0 != 0 && kind != RecordKind::GROUP_EDITED {
             self.exists(record.sender.0)?;
         }
@@ -331,7 +331,7 @@ impl Verifier {
         self.follows(id, (range.first, range.last), (range.ordinal_before, range.ordinal), range.time_ms)
     }
 
-    /// The records from the first to the last come next.
+    /// Checks that the records in `seqs` are the next ones expected.
     fn follows(&mut self, id: ConversationId, seqs: (u64, u64), ordinals: (u64, u64), time_ms: u64) -> Checked {
         let key = (id.bucket(), id);
         if self.current.as_ref().is_none_or(|current| current.key != key) {
@@ -355,7 +355,7 @@ impl Verifier {
         Ok(())
     }
 
-    /// No more records of the current conversation come.
+    /// Checks that all records of the current conversation were read.
     fn complete(&mut self) -> Checked {
         let Some(Current { key: (_, id), seq, ordinal, time_ms }) = self.current.take() else { return Ok(()) };
         let head = self.heads.get(&id).ok_or_else(|| format!("conversation {id} is not in this export"))?;
@@ -409,7 +409,7 @@ fn check_name(name: &str) -> Checked {
     require((1..=NAME_BYTES_MAX).contains(&name.len()), || "a name has 1 to 1024 bytes".into())
 }
 
-/// Ascending, without overlap, only the last one open.
+/// Checks that the intervals ascend, do not overlap, and that only the last is open.
 fn check_intervals(member: &Member, head: &Head) -> Checked {
     let intervals = &member.intervals;
     require((1..=MemberRow::INTERVALS_MAX).contains(&intervals.len()), || {

@@ -1,11 +1,11 @@
-//! Makes the lines from the sealed shards of a cut.
+//! Generates the lines of an export from the sealed shards of a snapshot.
 //!
 //! ```text
 //! export | accounts by id | names | relations | conversations by id, each with its members by id and what became of its messages | records | end
 //! ```
 //!
-//! What always holds: every part is one pass over sorted rows or records of all shards, so that memory is bounded whatever the
-//! size; what is under way between shards at the cut is left out, so that it can be asked for anew.
+//! Invariants: each part is one pass over the sorted rows or records of all shards, so memory is bounded regardless of
+//! size. Operations in flight between shards at the snapshot are left out, so that they can be requested again.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use super::line::{End, FORMAT, Header, Line};
 use super::member::Member;
 use super::removed::{Joined, Removed};
 
-/// What is exported.
+/// The scope of an export.
 pub enum Selection {
     /// Everything.
     All,
@@ -31,16 +31,16 @@ pub enum Selection {
     Some(HashSet<ConversationId>),
 }
 
-/// What was written.
+/// Totals of a written export.
 #[derive(Clone, Debug, Default)]
 pub struct Written {
-    /// As the last line says it.
+    /// The contents of the last line.
     pub end: End,
     /// Bytes of all lines.
     pub bytes: u64,
 }
 
-/// Writes all lines; `step` is told of each. States what was written, and which of the selected conversations there were none of.
+/// Writes all lines, calling `step` for each, and returns the totals.
 pub fn write(
     sets: &[Arc<SegmentSet>],
     selection: &Selection,
@@ -59,7 +59,7 @@ pub fn write(
     writer.lines.finish()
 }
 
-/// The members of what is selected; `None`: everybody.
+/// Returns the members of the selected conversations, or `None` if everything is selected.
 fn selected_users(sets: &[Arc<SegmentSet>], selection: &Selection) -> anyhow::Result<Option<HashSet<UserId>>> {
     let Selection::Some(conversations) = selection else { return Ok(None) };
     let mut users = HashSet::new();
@@ -73,7 +73,7 @@ fn selected_users(sets: &[Arc<SegmentSet>], selection: &Selection) -> anyhow::Re
     Ok(Some(users))
 }
 
-/// What shards say is being erased.
+/// Collects the pending erasures of all shards.
 fn removed(sets: &[Arc<SegmentSet>]) -> anyhow::Result<Removed> {
     let mut removed = Removed::default();
     for set in sets {
@@ -91,7 +91,7 @@ struct Writer<'a, W> {
     selection: &'a Selection,
     users: Option<HashSet<UserId>>,
     removed: Removed,
-    /// What nobody sees: it is being imported, or that was given up.
+    /// Invisible conversations, such as unfinished or aborted imports.
     hidden: HashSet<ConversationId>,
     lines: Lines<'a, W>,
     step: &'a mut dyn FnMut(),
@@ -126,7 +126,7 @@ impl<W: Write> Writer<'_, W> {
         Ok(())
     }
 
-    /// Of a claim that is not confirmed at the cut the account may exist nevertheless.
+    /// Checks whether an account exists. It may, even if its name claim is unconfirmed at the snapshot.
     fn exists(&self, user: UserId) -> anyhow::Result<bool> {
         let key = Key::User(user).encode();
         for set in self.sets {
@@ -179,7 +179,7 @@ impl<W: Write> Writer<'_, W> {
         Ok(())
     }
 
-    /// What has become of messages that are there.
+    /// Writes the edits and reactions of messages that were not removed.
     fn changed(&mut self, id: ConversationId, row: (Key, Row)) -> anyhow::Result<()> {
         match row {
             (Key::Changes(of, _), Row::Changes(row)) if of == id => {
@@ -223,7 +223,7 @@ impl<W: Write> Writer<'_, W> {
     }
 }
 
-/// Whether a row is of a conversation, or of one before it. What cannot be read is looked at at once.
+/// Whether a row belongs to conversation `id` or an earlier one. True for an error, so that it is reported at once.
 fn is_upto(row: &anyhow::Result<(Key, Row)>, id: ConversationId) -> bool {
     match row {
         Ok((Key::Member(of, _) | Key::Changes(of, _) | Key::Reactors(of, ..), _)) => *of <= id,
@@ -253,7 +253,7 @@ fn rows(
     }))
 }
 
-/// Counts and hashes what goes out.
+/// Counts and hashes the output.
 struct Lines<'a, W> {
     out: &'a mut W,
     hasher: blake3::Hasher,

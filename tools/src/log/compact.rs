@@ -1,4 +1,4 @@
-//! `skein log compact`: has the running node carry out what merges and rewrites are due, and waits.
+//! `skein log compact`: asks a running node to perform the merges and rewrites that are due, and waits for them.
 
 use std::time::{Duration, Instant};
 
@@ -10,23 +10,23 @@ use crate::admin::{self, AdminArgs};
 use crate::exit::Failure;
 use crate::output::{Globals, Printer, Row};
 
-/// How often the node is asked how far it is.
+/// Interval between polls for progress.
 const LOOK: Duration = Duration::from_millis(500);
 
 /// Arguments.
 #[derive(ClapArgs)]
 pub struct Args {
-    /// Only print the plans that are due
+    /// Only print the compaction plans that are due
     #[arg(long)]
     dry_run: bool,
-    /// How long to wait for them
+    /// Maximum time to wait for compaction
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = humantime::parse_duration)]
     timeout: Duration,
     #[command(flatten)]
     admin: AdminArgs,
 }
 
-/// A plan, as it is printed.
+/// Output row for a compaction plan.
 #[derive(Serialize)]
 struct PlanRow {
     shard: u16,
@@ -56,7 +56,7 @@ impl Row for PlanRow {
     }
 }
 
-/// Prints the plans; unless told otherwise, has them carried out and waits.
+/// Prints the plans. Unless this is a dry run, starts them and waits.
 pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let connected = admin::connect(&args.admin, globals).await;
     let (connection, _) = connected.map_err(|failure| match failure {
@@ -77,7 +77,7 @@ pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result
             return Err(Failure::Failed(anyhow::anyhow!("{} plans are not carried out yet; they go on", plans.len())));
         }
         tokio::time::sleep(LOOK).await;
-        // What one plan made may be the input of the next one.
+        // The output of one plan may be the input of the next.
         plans = connection.compact(true).await?;
     }
     Ok(())

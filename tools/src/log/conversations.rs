@@ -1,6 +1,6 @@
-//! The conversations of a shard's segments, one after the other, from all their directories at once.
+//! Iterates over the conversations in a shard's segments by merging the segments' directories.
 //!
-//! What always holds: one row of each segment is in memory; conversations come in the order of (bucket, conversation).
+//! Invariants: only one row per segment is in memory. Conversations are ordered by (bucket, conversation).
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -9,21 +9,21 @@ use logstore::id::{ConversationId, Ordinal, SeqId};
 use logstore::segment::DirectoryRow;
 use logstore::{Result, SegmentSet};
 
-/// What segments hold of a conversation.
+/// Summary of a conversation's sealed records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Sealed {
-    /// Seqs, trimmed ones included.
+    /// Number of seq_ids, including trimmed ones.
     pub seqs: u64,
     pub conversation: ConversationId,
-    /// Segments that hold any.
+    /// Number of segments that contain some of them.
     pub segments: u64,
-    /// The newest.
+    /// The newest seq_id.
     pub last: SeqId,
     /// Countable messages up to the newest.
     pub ordinal: Ordinal,
 }
 
-/// Shows every conversation.
+/// Calls `show` for every conversation.
 pub fn visit(set: &SegmentSet, mut show: impl FnMut(Sealed)) -> Result<()> {
     let mut directories: Vec<_> = set.segments().iter().map(|segment| segment.directory()).collect();
     let mut heads: Vec<Option<DirectoryRow>> = Vec::with_capacity(directories.len());

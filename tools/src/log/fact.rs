@@ -1,4 +1,4 @@
-//! Something that was found: what it is, where it lies, and what is known of it, in an order for people.
+//! Generic output row of `skein log`: an item, its location, and its attributes in display order.
 
 use fanout::extras;
 use logstore::RecordKind;
@@ -18,18 +18,18 @@ pub struct Fact {
 }
 
 impl Fact {
-    /// `item` lies at `at`.
+    /// Creates a row for `item`, located at `at`.
     pub fn new(item: &'static str, at: impl Into<String>) -> Fact {
         Fact { item, at: at.into(), known: Vec::new() }
     }
 
-    /// Something is known of it.
+    /// Adds an attribute.
     pub fn with(mut self, name: &'static str, value: impl Into<Value>) -> Fact {
         self.known.push((name, value.into()));
         self
     }
 
-    /// Something is known of it if there is a value.
+    /// Adds an attribute if it has a value.
     pub fn with_some(self, name: &'static str, value: Option<impl Into<Value>>) -> Fact {
         match value {
             Some(value) => self.with(name, value),
@@ -56,7 +56,7 @@ impl Fact {
         }
     }
 
-    /// The body of a message: its length, the text if it is one, its bytes on request.
+    /// Adds a message body: its length, its text if it is a text message, and with `hex` its bytes.
     pub fn with_body(self, kind: RecordKind, body: &[u8], hex: bool) -> Fact {
         if let Some(edit) = EditBody::decode(body).filter(|_| kind == RecordKind::EDIT) {
             return self.with("edits", edit.seq.0).with_body(edit.kind, edit.content, hex);
@@ -70,7 +70,7 @@ impl Fact {
         self.with("bytes", body.len()).with_some("text", text).with_some("hex", bytes)
     }
 
-    /// What reactions to a message have come to, and by whose doing.
+    /// Adds a message's reaction counts and the reaction that changed.
     fn with_reactions(self, reacted: &ReactedBody) -> Fact {
         let counts: Vec<_> = reacted.counts.iter().map(|one| format!("{} {}", one.text, one.count)).collect();
         let change = reacted.change.as_ref();

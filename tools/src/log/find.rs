@@ -1,6 +1,6 @@
-//! `skein log find`: messages by an id or by their sender, wherever they are: in segments or in the journal.
+//! `skein log find`: searches segments and the journal for messages by id or sender.
 //!
-//! What always holds: everything is read once, from end to end; what is found is printed as it is found.
+//! Everything is scanned once, and matches are printed as they are found.
 
 use clap::Args as ClapArgs;
 use logstore::SegmentSet;
@@ -20,10 +20,10 @@ use crate::output::Printer;
 pub struct Args {
     #[command(flatten)]
     wanted: WantedArgs,
-    /// Print no more than this
+    /// Maximum number of matches to print
     #[arg(long, value_name = "N", default_value_t = 1000)]
     limit: u64,
-    /// Print the bytes of bodies too
+    /// Also print message bodies in hex
     #[arg(long)]
     hex: bool,
     #[command(flatten)]
@@ -33,13 +33,15 @@ pub struct Args {
 #[derive(ClapArgs)]
 #[group(required = true, multiple = false)]
 struct WantedArgs {
-    /// The id its sender gave it, a UUID
+    /// Find by the sender's message id, a UUID
     #[arg(long, value_name = "UUID")]
     client_msg_id: Option<Uuid>,
-    /// The id the server gave it; it has one once it is applied, and only segments and imports tell
+    /// Find by the server's message id
+    ///
+    /// This id is assigned at apply, so only sealed and imported messages can be found by it.
     #[arg(long, value_name = "NUMBER")]
     server_msg_id: Option<u64>,
-    /// Who sent it: a name, or a number
+    /// Find by sender: a name or a numeric id
     #[arg(long, value_name = "USER")]
     sender: Option<String>,
 }
@@ -50,7 +52,7 @@ enum Wanted {
     Sender(UserId),
 }
 
-/// Prints what is found; failure if nothing is.
+/// Prints the matches. Fails if there are none.
 pub fn run(args: Args, printer: &mut Printer) -> Result<(), Failure> {
     let offline = Offline::open(&args.data)?;
     let sealed = offline.all_sealed()?;

@@ -1,4 +1,4 @@
-//! `skein log ls`: the files, and what they hold.
+//! `skein log ls`: lists segment and journal files with a summary of their contents.
 
 use std::time::Duration;
 
@@ -25,7 +25,8 @@ pub struct Args {
 struct SegmentRow {
     file: &'static str,
     path: String,
-    /// "listed", "missing" (listed, not there) or "leftover" (there, not listed: a start removes it).
+    /// "listed", "missing" (in the manifest but absent) or "leftover" (present but not in the manifest; removed at
+    /// startup).
     state: &'static str,
     shard: u16,
     #[serde(flatten)]
@@ -33,7 +34,7 @@ struct SegmentRow {
     bytes: u64,
 }
 
-/// What the manifest says that a segment holds.
+/// A segment's contents according to the manifest.
 #[derive(Serialize)]
 struct Holds {
     level: u8,
@@ -47,7 +48,7 @@ struct Holds {
     conversations: u64,
     delta_rows: u64,
     raw_bytes: u64,
-    /// Of the file's bytes to those of its blocks before compression.
+    /// File size divided by the uncompressed size of its blocks.
     ratio: f64,
     log_time: String,
     age_s: u64,
@@ -61,12 +62,12 @@ struct JournalRow {
     role: &'static str,
     number: Option<u32>,
     bytes: u64,
-    /// Up to where there are blocks that verify.
+    /// End offset of the valid blocks.
     used_bytes: u64,
     blocks: u64,
-    /// With entries in it.
+    /// The shards that have entries in this file.
     shards: Vec<Entries>,
-    /// The oldest former life whose bytes may still be in it; 0: none.
+    /// The oldest earlier use of this recycled file whose bytes may remain in it, or 0.
     remains: u32,
 }
 
@@ -95,7 +96,7 @@ pub fn run(args: Args, printer: &mut Printer) -> Result<(), Failure> {
     printer.list(&files)
 }
 
-/// What the manifest lists, and what else lies there.
+/// Lists a shard's segments from the manifest, and any other files in its directory.
 fn segments_of(offline: &Offline, shard: ShardId) -> Result<Vec<SegmentRow>, Failure> {
     let dir = shard_dir(shard);
     let listed = Manifest::load(&*offline.disk, shard)?;
@@ -184,7 +185,7 @@ impl Holds {
     }
 }
 
-/// To three digits; 0 if there is nothing to compare with.
+/// Returns the ratio rounded to three decimals, or 0 if `raw_bytes` is 0.
 pub fn ratio(file_bytes: u64, raw_bytes: u64) -> f64 {
     if raw_bytes == 0 { 0.0 } else { (file_bytes as f64 / raw_bytes as f64 * 1000.0).round() / 1000.0 }
 }

@@ -1,7 +1,7 @@
-//! A data directory that no node runs in.
+//! Read-only access to the data directory of a stopped node.
 //!
-//! What always holds: a directory that a node holds is refused and its owner named; while one is looked at no node starts in it;
-//! files are opened for reading only.
+//! Invariants: a directory that a node holds is refused, with an error that names the owner. No node can start in a
+//! directory while it is being inspected. Files are opened read-only.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,20 +19,20 @@ use sequencer::store::Row;
 
 use crate::exit::Failure;
 
-/// Look-ups go through it; scans go past it.
+/// Block cache size. Lookups use the cache and scans bypass it.
 const CACHE_BYTES: u64 = 8 << 20;
-/// The folder of sealed files.
+/// Subdirectory for segments.
 const SEGMENTS: &str = "segments";
 
-/// Which directory.
+/// Selects the data directory.
 #[derive(Args, Clone, Debug)]
 pub struct DataArgs {
-    /// Data directory; no node may run in it
+    /// Data directory of a stopped node
     #[arg(long, value_name = "D", env = "SKEIN_DATA_DIR")]
     pub data_dir: PathBuf,
 }
 
-/// The directory, held.
+/// A data directory that is locked for inspection.
 pub struct Offline {
     pub disk: Arc<dyn Disk>,
     pub cache: Arc<BlockCache>,
@@ -41,14 +41,14 @@ pub struct Offline {
 }
 
 impl Offline {
-    /// Holds the directory to look at it.
+    /// Locks and opens the directory.
     pub fn open(args: &DataArgs) -> Result<Offline, Failure> {
         let held = HeldDataDir::hold(&args.data_dir)?;
         let (disk, cache) = (io::read_only(&args.data_dir), Arc::new(BlockCache::new(CACHE_BYTES)));
         Ok(Offline { disk, cache, path: args.data_dir.clone(), _held: held })
     }
 
-    /// Where it lies.
+    /// Returns the directory's path.
     pub fn data_dir(&self) -> &Path {
         &self.path
     }
@@ -73,7 +73,8 @@ impl Offline {
         Ok(JournalInspection::open(&*self.disk)?)
     }
 
-    /// A path as it is typed (from here, or from the data directory) as the directory's own; `None` if there is no such file.
+    /// Converts a user-supplied path, relative to the working directory or to the data directory, into one relative to
+    /// the data directory. Returns `None` if there is no such file.
     pub fn file(&self, typed: &str) -> Option<String> {
         let typed = Path::new(typed);
         let inside = typed.strip_prefix(&self.path).unwrap_or(typed);
@@ -82,15 +83,15 @@ impl Offline {
     }
 }
 
-/// The shards that have a folder with anything in it.
+/// Lists the shards that have a segment directory.
 pub fn shards(disk: &dyn Disk) -> Result<Vec<ShardId>, Failure> {
     let names = disk.list_dirs(SEGMENTS).context("cannot list segments/")?;
     Ok(names.iter().filter_map(|name| name.parse().ok()).map(ShardId).collect())
 }
 
-/// Whose name it is, as far as accounts are sealed.
+/// Looks up a user by name among the sealed accounts.
 pub fn user_named(sealed: &[SegmentSet], name: &str) -> Result<UserId, Failure> {
-    // Before names had looks it was the name itself that was claimed.
+    // Older accounts claimed the name itself rather than its confusable skeleton.
     for claim in [vec![name.to_owned()], looks_of(name)].concat() {
         let Some(Row::Name(claimed)) = sealed_row(sealed, &Key::Name(claim.clone()))? else { continue };
         let is_it = match sealed_row(sealed, &Key::User(claimed.user))? {
@@ -104,7 +105,7 @@ pub fn user_named(sealed: &[SegmentSet], name: &str) -> Result<UserId, Failure> 
     Err(Failure::Failed(anyhow!("no account named {name:?} is sealed; give its number")))
 }
 
-/// What is sealed under a key, in whichever shard.
+/// Looks up a sealed row in all shards.
 fn sealed_row(sealed: &[SegmentSet], key: &Key) -> Result<Option<Row>, Failure> {
     for set in sealed {
         if let Some(Some(value)) = set.delta_get(&key.encode(), SegmentOrdinal(0))? {

@@ -1,16 +1,16 @@
-//! How far long work is, on stderr if that is a terminal.
+//! Progress bar for long operations, shown on stderr if that is a terminal.
 
 use std::io::IsTerminal;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// A bar that is gone when the work is.
+/// A progress bar that is cleared when dropped.
 pub struct Progress {
     bar: ProgressBar,
 }
 
 impl Progress {
-    /// Of so many steps: bytes, records, files.
+    /// Starts a bar of `steps` units, such as bytes, records or files.
     pub fn begin(what: &'static str, steps: u64) -> Progress {
         if !std::io::stderr().is_terminal() {
             return Progress { bar: ProgressBar::hidden() };
@@ -21,7 +21,7 @@ impl Progress {
         Progress { bar }
     }
 
-    /// So many more are done.
+    /// Advances the bar.
     pub fn add(&self, steps: u64) {
         self.bar.inc(steps);
     }

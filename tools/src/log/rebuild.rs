@@ -1,7 +1,7 @@
-//! `skein log rebuild`: the state stores, caches of what segments say, made anew.
+//! `skein log rebuild`: recreates the state stores, which are caches of the state in the segments.
 //!
-//! What always holds: the directory is locked as by a node; nothing but the stores is touched; a store that is made anew of the same
-//! segments has the same hash as the one before, or the one before was not what was written.
+//! Invariants: the directory is locked as a node would lock it, and only the stores are changed. A store rebuilt from
+//! the same segments has the same hash as before, unless the old one was corrupt.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -21,9 +21,9 @@ use super::progress::Progress;
 use crate::exit::Failure;
 use crate::output::{Printer, Row};
 
-/// What redb may keep of a store in memory.
+/// Size of redb's cache for one store.
 const STORE_MEMORY_BYTES: usize = 64 << 20;
-/// Nothing is looked up in segments.
+/// A small block cache suffices, because segments are only scanned.
 const CACHE_BYTES: u64 = 1 << 20;
 
 /// Arguments of `rebuild`.
@@ -39,10 +39,10 @@ struct StoreRow {
     segments: u64,
     rows: u64,
     upto_index: u64,
-    /// Of the store that was there; empty: there was none, or it was damaged, see `before`.
+    /// Hash of the previous store. Empty if it was missing or corrupt; see `before`.
     hash_before: String,
     hash: String,
-    /// "equal", "differs", "other" (of segments that are not there), "none" or "damaged".
+    /// "equal", "differs", "other" (built from segments that no longer exist), "none" or "damaged".
     before: &'static str,
 }
 
@@ -56,10 +56,10 @@ impl Row for StoreRow {
     }
 }
 
-/// Makes all stores anew; fails if one that was there had another state.
+/// Rebuilds all stores. Fails if a previous store held different state.
 pub fn run(args: Args, printer: &mut Printer) -> Result<(), Failure> {
     let path = &args.data.data_dir;
-    // Refuses what is not a node's directory before the lock makes one of it.
+    // Refuse a directory that is not a node's before locking would turn it into one.
     drop(HeldDataDir::hold(path)?);
     let _lock = DataDir::lock(path, &owner())?;
     let (disk, cache) = (io::real(path), Arc::new(BlockCache::new(CACHE_BYTES)));
@@ -82,7 +82,7 @@ fn owner() -> Owner {
     Owner { pid: std::process::id(), listen: "nothing: skein log rebuild".into(), started }
 }
 
-/// Makes a store anew; `None` if nothing is sealed.
+/// Rebuilds one store. Returns `None` if the shard has nothing sealed.
 fn rebuild(disk: &Arc<dyn Disk>, shard: ShardId, set: &SegmentSet) -> Result<Option<StoreRow>, Failure> {
     if set.segments().is_empty() {
         return Ok(None);
@@ -111,9 +111,9 @@ fn rebuild(disk: &Arc<dyn Disk>, shard: ShardId, set: &SegmentSet) -> Result<Opt
     }))
 }
 
-/// A store as it was found.
+/// A store's state before the rebuild.
 struct Before {
-    /// What to say of it if it has no hash.
+    /// The status to report if it has no hash.
     verdict: &'static str,
     hash: Option<[u8; 32]>,
     mark: Option<Mark>,
@@ -137,13 +137,14 @@ fn before(disk: &Arc<dyn Disk>, shard: ShardId) -> Result<Before, Failure> {
     }
 }
 
-/// A node's store has absorbed what was merged; before anything was, whatever there is.
+/// Returns the index of the last segment that a node's store would include: the last merged one, or the last of all if
+/// none is merged.
 fn as_far_as_a_node(segments: &[Arc<Segment>]) -> usize {
     let merged = segments.iter().rposition(|segment| segment.span().level > Level(0));
     merged.unwrap_or(segments.len().saturating_sub(1))
 }
 
-/// Gives a store these deltas, oldest first; states how many rows that were.
+/// Applies the segments' deltas to a store, oldest first. Returns the number of rows.
 fn absorb_all(store: &StateCache, segments: &[Arc<Segment>]) -> Result<u64, Failure> {
     let rows = segments.iter().map(|segment| segment.info().counts.delta_rows).sum();
     let progress = Progress::begin("rows", rows);

@@ -1,4 +1,4 @@
-//! `skein log stats`: what each shard's segments hold, and the conversations with most records.
+//! `skein log stats`: statistics of each shard's segments, and the conversations with the most records.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -19,7 +19,7 @@ use crate::user::log_time;
 /// Arguments of `stats`.
 #[derive(ClapArgs)]
 pub struct Args {
-    /// How many conversations to name
+    /// Number of largest conversations to list
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(0..=100_000))]
     top: u64,
     #[command(flatten)]
@@ -35,7 +35,7 @@ struct ShardRow {
     records: u64,
     removed: u64,
     trimmed: u64,
-    /// Different ones.
+    /// Distinct conversations.
     conversations: u64,
     body_bytes: u64,
     raw_bytes: u64,
@@ -58,13 +58,13 @@ struct ConversationRow {
     segments: u64,
 }
 
-/// The conversations with most records so far, the smallest of them on top.
+/// Min-heap of the largest conversations seen so far.
 struct Top {
     most: BinaryHeap<Reverse<(Sealed, ShardId)>>,
     wanted: usize,
 }
 
-/// Prints the figures.
+/// Prints the statistics.
 pub fn run(args: Args, printer: &mut Printer) -> Result<(), Failure> {
     let offline = Offline::open(&args.data)?;
     let sets = offline.all_sealed()?;
@@ -132,7 +132,7 @@ impl Top {
             last_seq: sealed.last.0,
             segments: sealed.segments,
         };
-        // Sorted the reversed way, so that most come first.
+        // The order is reversed, so the largest come first.
         self.most.into_sorted_vec().into_iter().map(row).collect()
     }
 }

@@ -1,8 +1,8 @@
-//! Messages that are in the journal and not yet in a segment.
+//! Reads the messages that are in the journal and not yet in a segment.
 //!
-//! What always holds: an entry counts once, however often it was copied forward; the place of a send in its conversation is not known,
-//! because applying gives it, while an imported record brings its own. What was appended and never committed, or was refused when it was
-//! applied, is among them.
+//! Each entry is visited once, however often it was copied forward. A sent message's seq_id is unknown here, because
+//! apply assigns it; an imported record carries its own. Messages that were never committed, or were refused at apply,
+//! are included.
 
 use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
@@ -16,7 +16,7 @@ use super::offline::Offline;
 use crate::exit::Failure;
 use crate::user::{kind_name, log_time, uuid};
 
-/// A message of the journal.
+/// A message in the journal.
 pub struct Unsealed<'a> {
     pub file: &'a str,
     pub shard: ShardId,
@@ -25,7 +25,7 @@ pub struct Unsealed<'a> {
     pub message: Message<'a>,
 }
 
-/// How it came there.
+/// The kind of command that carries a message.
 #[derive(Clone, Copy)]
 pub enum Message<'a> {
     Sent(&'a Send),
@@ -34,7 +34,7 @@ pub enum Message<'a> {
 }
 
 impl<'a> Message<'a> {
-    /// The message of a command.
+    /// Extracts the message from a command, if it has one.
     pub fn of(command: &'a Command) -> Option<Message<'a>> {
         match command {
             Command::Send(send) => Some(Message::Sent(send)),
@@ -71,7 +71,7 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// Only what was imported has one before it is applied.
+    /// Returns the server's id. Only imported records have one before apply.
     pub fn server_msg_id(self) -> Option<ServerMsgId> {
         match self {
             Message::Sent(_) | Message::Edited(_) => None,
@@ -79,7 +79,7 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// What its body is; that of an edit is its message's.
+    /// Returns the kind of the body. For an edit, this is the kind of the edited message.
     fn kind(self) -> RecordKind {
         match self {
             Message::Sent(send) => send.kind,
@@ -88,7 +88,7 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// `None`: it was imported without.
+    /// Returns `None` for a record that was imported without a body.
     fn body(self) -> Option<&'a Bytes> {
         match self {
             Message::Sent(send) => Some(&send.body),
@@ -97,7 +97,7 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// Adds what it says to what is known.
+    /// Adds the message's fields to `fact`.
     pub fn told(self, fact: Fact, hex: bool) -> Fact {
         let (place, edits) = match self {
             Message::Sent(_) => (None, None),
@@ -120,7 +120,7 @@ impl<'a> Message<'a> {
     }
 }
 
-/// Shows all messages of the journal that are in none of these segments, file by file.
+/// Calls `show` for every message in the journal that `sealed` does not cover, file by file.
 pub fn visit(
     offline: &Offline,
     sealed: &[SegmentSet],
@@ -148,20 +148,20 @@ pub fn visit(
     Ok(())
 }
 
-/// Up to which entry a shard's log is in segments.
+/// Returns the index of a shard's last sealed entry.
 fn sealed_upto(set: &SegmentSet) -> Option<(ShardId, LogIndex)> {
     let checkpoint = set.manifest().checkpoint()?;
     Some((set.manifest().shard(), checkpoint.seal.index))
 }
 
 fn messages(payload: &[u8], mut show: impl FnMut(TimeMs, Message<'_>) -> Result<(), Failure>) -> Result<(), Failure> {
-    // What does not decode changed nothing when it was applied.
+    // An entry that does not decode had no effect at apply.
     let Ok(batch) = Batch::decode(&Bytes::copy_from_slice(payload)) else { return Ok(()) };
     batch.commands.iter().filter_map(Message::of).try_for_each(|message| show(batch.time, message))
 }
 
 impl Unsealed<'_> {
-    /// As it is printed.
+    /// Builds the output row.
     pub fn fact(&self, hex: bool) -> Fact {
         let fact = Fact::new("unsealed", self.file).with("shard", self.shard.0);
         self.message.told(fact, hex).with("proposed_at", log_time(self.time)).with("index", self.index.0)

@@ -1,7 +1,8 @@
-//! `skein log verify`: whether everything in the directory is what was written.
+//! `skein log verify`: checks a data directory for corruption.
 //!
-//! What always holds: nothing is changed; what a crash leaves (a torn block at the journal's end, files that are not listed) is
-//! fine and said so; all else that is not right is named with file and offset, and what does not depend on it is verified all the same.
+//! Nothing is changed. Remains of a crash (a torn block at the end of the journal, unlisted files) are reported as
+//! harmless. Any other problem is reported with its file and offset, and everything that does not depend on it is still
+//! verified.
 
 use std::sync::Arc;
 
@@ -23,18 +24,19 @@ use crate::output::{Printer, Row};
 /// Arguments of `verify`.
 #[derive(ClapArgs)]
 pub struct Args {
-    /// Also make each shard's state of its deltas, as a start does, and compare it with the directories; takes the memory of a
-    /// node
+    /// Also rebuild each shard's state and compare it with the segment directories
+    ///
+    /// The state is built from the segments' deltas, so this needs as much memory as a node.
     #[arg(long)]
     deep: bool,
     #[command(flatten)]
     data: DataArgs,
 }
 
-/// What was found of a file.
+/// The result for one file.
 #[derive(Serialize)]
 struct Finding {
-    /// "sound", "torn", "leftover" or "unused" (all fine), "rot" (not fine).
+    /// "sound", "torn", "leftover" or "unused" (all harmless), or "rot" (corrupt).
     verdict: &'static str,
     path: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -51,7 +53,7 @@ impl Row for Finding {
     }
 }
 
-/// Verifies everything, prints what was found, and fails if anything is not fine.
+/// Verifies everything and prints the findings. Fails if any is corruption.
 pub fn run(args: Args, printer: &mut Printer) -> Result<(), Failure> {
     let offline = Offline::open(&args.data)?;
     let mut check = Check { offline: &offline, findings: Vec::new(), deep: args.deep };
@@ -84,7 +86,7 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
-    /// Verifies a shard's sealed files; states up to which entry they reach, if that is known.
+    /// Verifies a shard's sealed files. Returns the last entry they cover, if known.
     fn shard(&mut self, shard: ShardId) -> Result<Option<LogIndex>, Failure> {
         let manifest = match Manifest::load(&*self.offline.disk, shard) {
             Ok(manifest) => manifest,
@@ -109,7 +111,7 @@ impl Check<'_> {
         Ok(Some(seal.flatten().unwrap_or_default()))
     }
 
-    /// Verifies a segment by itself: every byte of it.
+    /// Verifies every byte of one segment.
     fn segment(&mut self, info: &SegmentInfo) -> bool {
         let Offline { disk, cache, .. } = self.offline;
         let verified = SegmentSet::open_listed(disk, info, cache).map(Arc::new).and_then(|segment| segment.verify());
@@ -123,7 +125,7 @@ impl Check<'_> {
         verified.is_ok()
     }
 
-    /// Verifies what a shard's segments say of each other; gives them if they are one log.
+    /// Verifies the links between a shard's segments. Returns them if they form one log.
     fn together(&mut self, shard: ShardId) -> Option<SegmentSet> {
         let verified = SegmentSet::open(&self.offline.disk, shard, &self.offline.cache).and_then(|set| {
             set.segments().iter().try_for_each(|segment: &Arc<Segment>| set.verify_links(segment))?;
@@ -140,7 +142,7 @@ impl Check<'_> {
         verified.ok()
     }
 
-    /// Verifies that the deltas are a state, and that the state and the directories know the same conversations.
+    /// Verifies that the deltas form a valid state, whose conversations match the segment directories.
     fn state(&mut self, set: &SegmentSet) {
         let path = Manifest::path(set.manifest().shard());
         match compare_state(set) {
@@ -173,7 +175,7 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Verifies the journal, and that it meets the segments.
+    /// Verifies the journal, and that it continues from the segments without a gap.
     fn journal(&mut self, sealed: &[(ShardId, Option<LogIndex>)]) -> Result<(), Failure> {
         let journal = self.offline.journal()?;
         journal.damaged().iter().for_each(|error| self.bad(error));
@@ -183,7 +185,7 @@ impl Check<'_> {
             self.fine(LEFTOVER, file.path.clone(), format!("{:?}", file.role).to_lowercase());
         }
         if !journal.damaged().is_empty() {
-            // Without a file nobody knows what the others should follow.
+            // With one file unreadable, the continuity of the others cannot be checked.
             return Ok(());
         }
         let used = || journal.files().iter().filter(|file| file.role == JournalFileRole::Used);
@@ -213,7 +215,8 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// A Seal is synced before its segment is made, and the journal lets go only of what segments hold.
+    /// Checks that the journal reaches the last seal. A Seal is synced before its segment is written, and the journal
+    /// releases only entries that segments hold.
     fn meets(&mut self, shard: ShardId, sealed: Option<LogIndex>, log: Option<&ShardLog>) {
         let Some(sealed) = sealed else { return };
         let purged = log.and_then(|log| log.purged).map_or(LogIndex(0), |id| id.index);
@@ -239,7 +242,8 @@ impl Check<'_> {
     }
 }
 
-/// Makes the state of the deltas and compares heads; states how many conversations have any.
+/// Rebuilds the state from the deltas and compares conversation heads. Returns the number of conversations with
+/// records.
 fn compare_state(set: &SegmentSet) -> Result<u64, Failure> {
     let mut rebuild = Rebuild::new(set.manifest().shard());
     for segment in set.segments().iter().rev() {
@@ -259,7 +263,7 @@ fn compare_state(set: &SegmentSet) -> Result<u64, Failure> {
         }
     })?;
     match differing {
-        // A conversation that only the state knows would have its messages missing here.
+        // This catches a conversation that is in the state but not in the segments.
         None if countable != state.stored() => {
             let stored = state.stored();
             Err(anyhow::anyhow!("the state has counted {stored} messages, the segments hold {countable}").into())

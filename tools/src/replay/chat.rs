@@ -1,11 +1,11 @@
-//! A chat file: JSON lines, plain or gzip, one message a line, in the order they are to be sent.
+//! Parses a chat file: JSON lines, plain or gzip, with one message per line in sending order.
 //!
 //! ```text
 //! {"sent_at": "2026-03-01T09:00:00Z", "conversation": "...", "index": 0, "sender": "...", "text": "..."}
 //! ```
 //!
-//! What always holds of a [`Chat`]: a conversation's messages are its indexes 0, 1, 2, ... in file order; every
-//! conversation has at least two members; the first member wrote its first message.
+//! Invariants of a [`Chat`]: a conversation's messages have the indexes 0, 1, 2, ... in file order. Every conversation
+//! has at least two members, and its first member wrote its first message.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
@@ -15,14 +15,15 @@ use flate2::read::MultiGzDecoder;
 use hashbrown::HashMap;
 use serde::Deserialize;
 
-/// Who hears conversations that only one person wrote. Several, so that none of them hears everything.
+/// Number of extra accounts that receive conversations with only one sender. There are several, so that none receives
+/// everything.
 const LISTENERS: usize = 8;
-/// Longest line: a text of the longest a server may allow, every character escaped.
+/// Maximum line length: the longest text that a server may allow, with every character escaped.
 const LINE_BYTES_MAX: usize = 1 << 20;
-/// Longest account name a server takes by default.
+/// Longest account name that a server accepts by default.
 const NAME_BYTES_MAX: usize = 64;
 
-/// A chat file, checked.
+/// A validated chat file.
 #[derive(Debug, Default)]
 pub struct Chat {
     /// Accounts by name: the file's senders, then listeners.
@@ -41,24 +42,24 @@ pub struct Conversation {
     pub id: String,
     /// Its messages in order.
     pub messages: Vec<u32>,
-    /// Users, in the order they first wrote; with a single one, a listener is the second.
+    /// Users in order of their first message. If only one wrote, the second member is a listener.
     pub members: Vec<u32>,
 }
 
 /// A message of the file.
 #[derive(Clone, Copy, Debug)]
 pub struct Message {
-    /// In which conversation.
+    /// Index of its conversation.
     pub conversation: u32,
-    /// Its place there, from 0.
+    /// Its position in the conversation, starting at 0.
     pub index: u32,
-    /// Which user.
+    /// Index of its sender.
     pub sender: u32,
     text_start: usize,
     text_bytes: u32,
 }
 
-/// What is wrong with a file, and where.
+/// An error in a chat file.
 #[derive(Debug, thiserror::Error)]
 pub enum ChatError {
     /// It cannot be read.
@@ -67,12 +68,12 @@ pub enum ChatError {
     /// A line is not a message.
     #[error("line {line}: {what}")]
     Line {
-        /// From 1.
+        /// Line number, starting at 1.
         line: usize,
-        /// Why.
+        /// Description of the error.
         what: String,
     },
-    /// There is nothing in it.
+    /// The file has no messages.
     #[error("the file has no messages")]
     Empty,
 }
@@ -115,17 +116,17 @@ impl Chat {
         self.messages[self.conversations[conversation as usize].messages[index as usize] as usize].sender
     }
 
-    /// Messages of a conversation.
+    /// Returns the number of messages in a conversation.
     pub fn count(&self, conversation: u32) -> u32 {
         self.conversations[conversation as usize].messages.len() as u32
     }
 
-    /// The longest text of all, in bytes.
+    /// Returns the length of the longest text, in bytes.
     pub fn text_bytes_max(&self) -> usize {
         self.messages.iter().map(|message| message.text_bytes as usize).max().unwrap_or(0)
     }
 
-    /// How many deliveries to others the messages make.
+    /// Returns the number of deliveries to members other than the sender.
     pub fn deliveries(&self) -> u64 {
         let others = |c: &Conversation| (c.members.len() as u64 - 1) * c.messages.len() as u64;
         self.conversations.iter().map(others).sum()

@@ -1,4 +1,4 @@
-//! What a replay measured and found.
+//! Measurements and verification results of a replay.
 
 use std::time::Duration;
 
@@ -7,34 +7,34 @@ use serde::Serialize;
 use super::chat::Chat;
 use crate::bench::latency::{Latency, Percentiles};
 
-/// Differences shown in words; the rest are counted.
+/// Number of mismatches to print. The rest are only counted.
 const SHOWN_MAX: u64 = 20;
 
-/// Counted while playing.
+/// Counters updated during a replay.
 pub struct Tally {
-    /// In the file.
+    /// Messages in the file.
     pub messages: u64,
-    /// In the file.
+    /// Conversations in the file.
     pub conversations: u64,
-    /// What all members together are to hear from others.
+    /// Expected deliveries to members other than the sender.
     pub deliveries_expected: u64,
     /// Users whose first attach is complete.
     pub attached: u64,
-    /// Durable.
+    /// Messages acknowledged as durable.
     pub acked: u64,
-    /// Received by others than the sender.
+    /// Deliveries to members other than the sender.
     pub delivered: u64,
-    /// Of them: read from history after an interruption.
+    /// Those deliveries that were read from history after an interruption.
     pub filled: u64,
-    /// Refusals of the moment, each sent again.
+    /// Temporary refusals, each of which was retried.
     pub refusals: u64,
-    /// Connections that ended before the end.
+    /// Connections lost during the replay.
     pub connections_lost: u64,
-    /// Read back and the same.
+    /// Messages that were read back and matched.
     pub verified: u64,
     /// Conversations read back.
     pub conversations_read: u64,
-    /// Differences of any kind.
+    /// Mismatches of any kind.
     pub mismatches: u64,
     /// From the first message to the last ack and delivery.
     pub played: Duration,
@@ -46,7 +46,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Nothing yet.
+    /// Creates counters for a replay of `chat`.
     pub fn new(chat: &Chat) -> Tally {
         Tally {
             messages: chat.messages.len() as u64,
@@ -68,14 +68,14 @@ impl Tally {
         }
     }
 
-    /// A user's attach is complete; counted once a user.
+    /// Records a completed attach, once per user.
     pub fn attach(&mut self, user: u32) {
         if !std::mem::replace(&mut self.seen[user as usize], true) {
             self.attached += 1;
         }
     }
 
-    /// Counts a difference, and says the first of them.
+    /// Counts a mismatch, and prints it if it is among the first few.
     pub fn mismatch(&mut self, what: impl FnOnce() -> String) {
         self.mismatches += 1;
         if self.mismatches <= SHOWN_MAX {
@@ -83,7 +83,7 @@ impl Tally {
         }
     }
 
-    /// What is printed.
+    /// Computes the results.
     pub fn figures(&self) -> Figures {
         let seconds = self.played.as_secs_f64();
         let a_second = |count: u64| if seconds > 0.0 { count as f64 / seconds } else { 0.0 };
@@ -105,24 +105,24 @@ impl Tally {
     }
 }
 
-/// The figures of a finished replay.
+/// The results of a finished replay.
 #[derive(Clone, Debug, Serialize)]
 pub struct Figures {
-    /// In the file.
+    /// Messages in the file.
     pub messages: u64,
-    /// In the file.
+    /// Conversations in the file.
     pub conversations: u64,
-    /// Received by others than the sender.
+    /// Deliveries to members other than the sender.
     pub deliveries: u64,
-    /// Read back and the same.
+    /// Messages that were read back and matched.
     pub verified: u64,
-    /// Differences, live or read back.
+    /// Mismatches in live delivery or in the read-back.
     pub mismatches: u64,
     /// From the first message to the last ack and delivery.
     pub seconds: f64,
-    /// Messages a second, each durable and received.
+    /// Messages per second, each durable and received.
     pub sends_per_s: f64,
-    /// Deliveries a second.
+    /// Deliveries per second.
     pub deliveries_per_s: f64,
     /// First attempt to durable ack.
     pub send_to_durable_ms: Percentiles,
@@ -130,14 +130,14 @@ pub struct Figures {
     pub send_to_receive_ms: Percentiles,
     /// Deliveries read from history after an interruption.
     pub filled_from_history: u64,
-    /// Refusals of the moment, each sent again.
+    /// Temporary refusals, each of which was retried.
     pub refusals_retried: u64,
-    /// Connections that ended and were made again.
+    /// Connections that were lost and reopened.
     pub connections_lost: u64,
 }
 
 impl Figures {
-    /// For people.
+    /// Formats the results as table rows.
     pub fn table(&self) -> Vec<(&'static str, String)> {
         let mut rows = vec![
             ("messages", format!("{} in {} conversations", self.messages, self.conversations)),

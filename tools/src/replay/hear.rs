@@ -1,7 +1,7 @@
-//! What each frame of the server means to the replay, and whether it is what it ought to be.
+//! Handles and checks the frames that the server sends during a replay.
 //!
-//! Message i of a conversation must be stored as record `base + 1 + i`, where `base` is the group's creation; every
-//! ack, delivery and page of history is held against that.
+//! Message i of a conversation must be stored as record `base + 1 + i`, where `base` is the group's creation record.
+//! Every ack, delivery and history page is checked against that.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use super::seat::{Came, Taken};
 use super::stage::{Stage, StageError};
 use crate::bench::wire::{RecordView, decode, each_record, error_of, parse_step};
 
-/// A refusal of the moment that does not say when is tried again after this.
+/// Retry delay after a temporary refusal that specifies none.
 const RETRY: Duration = Duration::from_millis(20);
 
 impl Stage {
@@ -51,7 +51,7 @@ impl Stage {
                 self.last_error = error.message;
                 Ok(())
             }
-            // Receipts, drain, accepted, and what newer servers may push: nothing to do. A drained connection ends.
+            // Ignore receipts, drain, accepted and unknown pushes. A drained connection closes by itself.
             _ => Ok(()),
         }
     }
@@ -69,7 +69,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Takes a record as the user's seat sees it.
+    /// Handles a record that `user` received.
     fn hear_record(&mut self, user: u32, record: &RecordView<'_>, came: Came) {
         let Some(&conversation) = self.conversations.get(&record.conversation) else { return };
         let Some(index) = self.index_of(conversation, record) else { return };
@@ -120,7 +120,7 @@ impl Stage {
         }
     }
 
-    /// The message a record must be; membership records are none.
+    /// Returns the index of the message that a record must hold, or `None` for a membership record.
     fn index_of(&mut self, conversation: u32, record: &RecordView<'_>) -> Option<u32> {
         let base = self.groups[conversation as usize].base;
         if record.kind >= 128 && record.seq_id <= base {
@@ -141,7 +141,7 @@ impl Stage {
         Some(self.first_seat[conversation as usize] + place as u32)
     }
 
-    /// Text, sender and id byte for byte.
+    /// Compares text, sender and id byte for byte.
     fn compare(&mut self, conversation: u32, index: u32, record: &RecordView<'_>, how: &str) -> bool {
         let message = self.chat.conversations[conversation as usize].messages[index as usize];
         let sender = &self.players[self.chat.messages[message as usize].sender as usize].account;
@@ -209,7 +209,7 @@ impl Stage {
         Ok(())
     }
 
-    /// A new connection may be told again what the last one was.
+    /// Resets push tracking, because a new connection may receive records that the previous one did.
     pub(super) fn forget_pushes(&mut self, user: u32) {
         for seat in self.seats.iter_mut().filter(|seat| seat.user == user) {
             seat.reconnected();
@@ -331,7 +331,7 @@ impl Stage {
             let stuck = place.next == before;
             self.fill(user, seat);
             if stuck {
-                // What a push or row announced is not readable yet: not at once again.
+                // The announced record is not readable yet, so wait before retrying.
                 self.players[user as usize].pause_until(self.now + RETRY);
             }
         }
@@ -371,7 +371,7 @@ impl Stage {
     }
 }
 
-/// Where the next page begins, if the answer is not complete.
+/// Returns where the next page starts, if there is one.
 fn next_page(body: &[u8]) -> Result<ControlFlow<(), u64>, StageError> {
     use crate::bench::wire::{Fields, Value};
     let mut fields = Fields(body);
@@ -384,7 +384,7 @@ fn next_page(body: &[u8]) -> Result<ControlFlow<(), u64>, StageError> {
     Ok(if next == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(next) })
 }
 
-/// A refusal of the moment comes back; any other ends the replay.
+/// Returns a temporary refusal for retrying. Any other refusal ends the replay.
 fn judge(what: &str, error: proto::Error) -> Result<Refusal, StageError> {
     let refusal = Refusal::from(error);
     if refusal.is_of_the_moment() {

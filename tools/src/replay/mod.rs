@@ -1,7 +1,8 @@
-//! `skein replay`: a chat file as its senders over the client protocol, verified.
+//! `skein replay`: sends a chat file's messages as their senders over the client protocol, and verifies the result.
 //!
-//! [`chat`] reads the file, [`schedule`] says what may go out, [`player`] is a user at its connection, [`stage`] the
-//! loop over all of them, [`hear`] judges what the server says, [`seat`] what a member has received.
+//! [`chat`] parses the file, [`schedule`] decides which messages may be sent, and [`player`] is one user's connection.
+//! [`stage`] is the event loop over all players, [`hear`] checks the server's frames, and [`seat`] tracks what a member
+//! has received.
 
 use std::io::IsTerminal;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -35,20 +36,20 @@ mod stage;
     skein replay chat.jsonl --rate 10000 --map groups.json -o json --admin-key admin.pem\n\n\
     Exit codes: 0 verified, 3 refused, 4 server unreachable, 5 a message differs.")]
 pub struct Args {
-    /// JSON lines, plain or gzip: sent_at, conversation, index, sender, text
+    /// Chat file: JSON lines, plain or gzip, with sent_at, conversation, index, sender and text
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
     #[command(flatten)]
     pub admin: AdminArgs,
-    /// Messages a second, all conversations together [default: as fast as it goes]
+    /// Total messages per second [default: as fast as possible]
     #[arg(long, value_name = "R")]
     pub rate: Option<f64>,
-    /// Write which group each conversation of the file became
+    /// Write the mapping from the file's conversations to group ids to this file
     #[arg(long, value_name = "OUT.json")]
     pub map: Option<PathBuf>,
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: Args, globals: &Globals) -> Outcome {
     if args.rate.is_some_and(|rate| !(rate.is_finite() && rate > 0.0)) {
         return Err(Failure::Usage("--rate must be above 0".into()));
@@ -60,7 +61,7 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
     verdict(&figures)
 }
 
-/// Replays a chat against a server; words and progress go to stderr.
+/// Replays a chat against a server. Messages and progress go to stderr.
 pub fn replay(
     chat: Chat,
     admin: &AdminArgs,
@@ -83,14 +84,14 @@ pub fn replay(
     }
 }
 
-/// The address behind a name.
+/// Resolves a server name to an address.
 pub fn resolve(server: &str) -> Result<SocketAddr, Failure> {
     let unreachable = |error: anyhow::Error| Failure::Unreachable(error.context(format!("cannot resolve {server}")));
     let mut found = server.to_socket_addrs().map_err(|error| unreachable(error.into()))?;
     found.next().ok_or_else(|| unreachable(anyhow::anyhow!("no address")))
 }
 
-/// Prints the figures on stdout.
+/// Prints the results to stdout.
 pub fn print(figures: &Figures, format: Format) -> Outcome {
     match format {
         Format::Json => println!("{}", serde_json::to_string(figures)?),
@@ -100,7 +101,7 @@ pub fn print(figures: &Figures, format: Format) -> Outcome {
     Ok(())
 }
 
-/// Fails if anything differs.
+/// Fails if there was any mismatch.
 pub fn verdict(figures: &Figures) -> Outcome {
     if figures.mismatches == 0 {
         return Ok(());
@@ -150,7 +151,7 @@ fn words(phase: Phase) -> &'static str {
     }
 }
 
-/// File conversation → group id, as JSON.
+/// Writes the mapping from the file's conversations to group ids as JSON.
 fn write_map(path: &Path, stage: &Stage) -> anyhow::Result<()> {
     let pairs = stage.chat().conversations.iter().zip(stage.groups());
     let map: serde_json::Map<String, serde_json::Value> = pairs

@@ -1,7 +1,7 @@
-//! One user of the file at its connection: what is to be sent, what is on its way, what is to be asked.
+//! One replayed user's connection: queued messages, frames in flight and pending requests.
 //!
-//! What always holds: the messages of a conversation leave in order, also after a refusal or a new connection;
-//! a message that was ever written keeps its id; nothing is forgotten before it is answered.
+//! Invariants: a conversation's messages are sent in order, even after a refusal or a reconnect. A message keeps the id
+//! of its first attempt. Nothing is dropped before it is answered.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -15,18 +15,18 @@ use crate::bench::accounts::{Account, client_name};
 use crate::bench::ids::MessageIds;
 use crate::bench::wire::{Id, Link, outgoing_bytes_max};
 
-/// Send frames of one connection on their way.
+/// Maximum send frames in flight per connection.
 const FLIGHTS_MAX: usize = 16;
-/// Questions of one connection on their way.
+/// Maximum other requests in flight per connection.
 const CHORES_MAX: usize = 16;
-/// Bytes waiting for the socket; more wait as messages.
+/// Maximum bytes buffered for the socket. Further messages stay queued.
 const OUTBOX_BYTES_MAX: usize = 256 << 10;
 /// Records in a page of history.
 const PAGE_RECORDS: u32 = 500;
-/// First and longest wait before another attempt.
+/// Initial and maximum reconnect delay.
 const BACK_OFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
 
-/// Something to ask, once.
+/// A request other than a send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Chore {
     /// Create the group of this conversation.
@@ -37,18 +37,18 @@ pub enum Chore {
     ReadBack(u32, u64),
 }
 
-/// Where a connection is.
+/// Connection state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// There is none; one is to be made then.
+    /// Disconnected; connect at the given time.
     Down(Instant),
-    /// It has said hello.
+    /// Hello was sent and is not answered yet.
     Greeting,
-    /// It may send.
+    /// Ready to send.
     Ready,
 }
 
-/// What the server said it accepts.
+/// The server's limits.
 #[derive(Clone, Copy, Debug)]
 pub struct Accepts {
     frame_bytes: usize,
@@ -56,47 +56,47 @@ pub struct Accepts {
 }
 
 impl Accepts {
-    /// From the answer to hello.
+    /// Reads the limits from the response to hello.
     pub fn from_hello(reply: &proto::HelloReply) -> Accepts {
         let frame_bytes = (reply.frame_bytes_max as usize).clamp(1 << 10, 1 << 20);
         Accepts { frame_bytes, batch_messages: (reply.batch_messages_max as usize).clamp(1, 4096) }
     }
 }
 
-/// What pumping needs from the whole replay.
+/// Shared replay state that a player needs to build frames.
 pub struct Desk<'a> {
     /// The file.
     pub chat: &'a Chat,
-    /// Per conversation.
+    /// The group of each conversation.
     pub groups: &'a [Group],
-    /// Per message: chosen at its first attempt.
+    /// The id of each message, chosen at its first attempt.
     pub ids: &'a mut [Option<Id>],
-    /// Per message: when it was sent; kept from before, if set.
+    /// The send time of each message. A value that is already set is kept.
     pub sent_ns: &'a mut [u64],
-    /// Per seat: (conversation, first index it lacks).
+    /// Maps a seat to its conversation and the first index it lacks.
     pub lacks: &'a dyn Fn(u32) -> (u32, u32),
-    /// Numbers of the accounts.
+    /// The account of each user.
     pub accounts: &'a [Account],
-    /// Makes ids.
+    /// Generator of message ids.
     pub fresh: &'a mut MessageIds,
-    /// Names this run's groups.
+    /// Name prefix for this run's groups.
     pub run: &'a str,
-    /// Since the start.
+    /// Time since the start.
     pub now_ns: u64,
 }
 
-/// The group a conversation has become.
+/// The group created for a conversation.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Group {
-    /// Its id; zero until it is there.
+    /// Its id; zero until it is created.
     pub id: Id,
-    /// The seq_id of its creation record: message i has this + 1 + i.
+    /// The seq_id of its creation record. Message i has seq_id `base + 1 + i`.
     pub base: u64,
-    /// Makes a repeated creation the same.
+    /// Request id, which makes the creation idempotent.
     pub request: Id,
 }
 
-/// Send frame on its way.
+/// A send frame in flight.
 struct Flight {
     request_id: u32,
     messages: Vec<u32>,
@@ -104,21 +104,21 @@ struct Flight {
 
 /// A user.
 pub struct Player {
-    /// Who.
+    /// The user's account.
     pub account: Account,
     /// The connection.
     pub link: Option<Link>,
-    /// Where it is.
+    /// Connection state.
     pub standing: Standing,
-    /// Whether room to write is being watched.
+    /// Whether the socket is polled for writability.
     pub watching_writes: bool,
-    /// Whether there is something to pump.
+    /// Whether there is something to write.
     pub dirty: bool,
     /// Whether attach is complete on this connection.
     pub caught_up: bool,
-    /// Since when it has asked or sent nothing.
+    /// When it last sent anything.
     pub quiet_since: Instant,
-    /// Seats told at attach to have news, until it is complete.
+    /// Seats that attach reported as having new records, kept until attach completes.
     pub news: Vec<u32>,
     queue: VecDeque<u32>,
     flights: VecDeque<Flight>,
@@ -167,7 +167,7 @@ impl Player {
 
     // ---- the connection ---------------------------------------------------------------------------
 
-    /// A connection is there: says hello.
+    /// Takes over a new connection and sends hello.
     pub fn greet(&mut self, mut link: Link) {
         let request_id = self.next_request();
         let steps = self.steps.iter().map(|&(slot, value)| proto::CursorStep { slot, value }).collect();
@@ -179,7 +179,7 @@ impl Player {
             cursor: (!self.history.is_empty()).then(|| proto::Cursor { history: self.history.clone(), steps }),
             client: client_name(),
             attach: true,
-            // At first only the news that there is older chat; later what was missed.
+            // The first attach needs only to learn that older chat exists. Later ones need the missed messages.
             bodies: self.was_caught_up,
             ..proto::Hello::default()
         };
@@ -188,7 +188,7 @@ impl Player {
         self.standing = Standing::Greeting;
     }
 
-    /// Hello is answered: sending may begin.
+    /// Handles the response to hello. Sending may begin.
     pub fn welcomed(&mut self, reply: &proto::HelloReply) {
         if self.history != reply.history {
             self.history = reply.history.clone();
@@ -199,7 +199,7 @@ impl Player {
         self.back_off = BACK_OFF.0;
     }
 
-    /// The connection is gone: everything unanswered is to be sent and asked again, in order.
+    /// Handles a lost connection: requeues all unanswered messages and requests in order.
     pub fn disconnected(&mut self, now: Instant) {
         self.link = None;
         self.watching_writes = false;
@@ -215,11 +215,11 @@ impl Player {
         for (_, chore) in asked.into_iter().rev() {
             self.chores.push_front(chore);
         }
-        // What was missed is found anew at attach.
+        // The next attach finds out again what was missed.
         self.chores.retain(|chore| !matches!(chore, Chore::Fill(_)));
     }
 
-    /// Everything of this slot has been told up to `value`.
+    /// Advances the cursor of `slot` to `value`.
     pub fn told(&mut self, (slot, value): (u32, u64)) {
         match self.steps.iter_mut().find(|(known, _)| *known == slot) {
             Some((_, told)) => *told = value.max(*told),
@@ -233,40 +233,40 @@ impl Player {
         self.was_caught_up = true;
     }
 
-    /// The server has another history: what it told before means nothing.
+    /// Clears the cursor, because the server has a different history.
     pub fn forget_cursor(&mut self) {
         self.steps.clear();
     }
 
     // ---- sending ----------------------------------------------------------------------------------
 
-    /// A message may go.
+    /// Queues a message for sending.
     pub fn release(&mut self, message: u32) {
         self.queue.push_back(message);
     }
 
-    /// Something is to be asked.
+    /// Queues a request.
     pub fn ask(&mut self, chore: Chore) {
         self.chores.push_back(chore);
     }
 
-    /// Whether anything waits to leave.
+    /// Whether any message or request is queued.
     pub fn has_more(&self) -> bool {
         !(self.queue.is_empty() && self.chores.is_empty())
     }
 
-    /// Until when a refusal of the moment holds this one back.
+    /// Returns when the pause after a temporary refusal ends.
     pub fn held_until(&self) -> Option<Instant> {
         self.not_before
     }
 
-    /// Messages and questions not answered yet.
+    /// Counts unanswered messages and requests.
     pub fn outstanding(&self) -> usize {
         let flying: usize = self.flights.iter().map(|flight| flight.messages.len()).sum();
         self.queue.len() + flying + self.refused.len() + self.chores.len() + self.doing.len()
     }
 
-    /// Writes frames of what may leave into the outbox.
+    /// Writes frames for everything that may be sent into the outbox.
     pub fn pump(&mut self, now: Instant, desk: &mut Desk<'_>) {
         if self.standing != Standing::Ready || self.not_before.is_some_and(|until| now < until) {
             return;
@@ -280,8 +280,8 @@ impl Player {
         }
     }
 
-    /// After a refusal of the moment nothing new leaves until everything on its way is answered: then it is all
-    /// sent again, in order, in a new epoch.
+    /// Whether another send frame may be written. After a temporary refusal, nothing new is sent until all frames in
+    /// flight are answered. The refused messages are then resent in order, in a new epoch.
     fn may_fly(&self) -> bool {
         let room = self.link.as_ref().is_some_and(|link| link.outbox.pending_bytes() < OUTBOX_BYTES_MAX);
         room && self.refused.is_empty() && !self.queue.is_empty() && self.flights.len() < FLIGHTS_MAX
@@ -333,7 +333,7 @@ impl Player {
         self.doing.push((request_id, chore));
     }
 
-    /// Says something so that the server knows the connection lives.
+    /// Sends a ping to keep the connection alive.
     pub fn ping(&mut self) {
         let request_id = self.next_request();
         if let Some(link) = &mut self.link {
@@ -343,25 +343,25 @@ impl Player {
 
     // ---- answers ----------------------------------------------------------------------------------
 
-    /// The messages of an answered send frame.
+    /// Removes an answered send frame and returns its messages.
     pub fn landed(&mut self, request_id: u32) -> Option<Vec<u32>> {
         let at = self.flights.iter().position(|flight| flight.request_id == request_id)?;
         self.flights.remove(at).map(|flight| flight.messages)
     }
 
-    /// Gives a landed frame's memory back.
+    /// Returns an answered frame's buffer to the pool.
     pub fn recycle(&mut self, mut messages: Vec<u32>) {
         messages.clear();
         self.spare.push(messages);
     }
 
-    /// A message was refused for now.
+    /// Records a temporary refusal of a message.
     pub fn refuse(&mut self, message: u32, retry_at: Instant) {
         self.refused.push(message);
         self.hold_until(retry_at);
     }
 
-    /// Once everything on its way is answered, what was refused takes its place at the front again.
+    /// Once no frames are in flight, moves refused messages back to the front of the queue.
     pub fn resume_if_landed(&mut self) {
         if !self.refused.is_empty() && self.flights.is_empty() {
             self.resume();
@@ -369,7 +369,7 @@ impl Player {
     }
 
     fn resume(&mut self) {
-        // File order is the order within every conversation, and what waits in the queue came later.
+        // Sorting by file order restores the order within each conversation. Everything still queued comes later.
         self.refused.sort_unstable();
         for message in self.refused.drain(..).rev() {
             self.queue.push_front(message);
@@ -377,19 +377,19 @@ impl Player {
         self.epoch += 1;
     }
 
-    /// The question this answers.
+    /// Removes and returns the request with this id.
     pub fn done(&mut self, request_id: u32) -> Option<Chore> {
         let at = self.doing.iter().position(|(id, _)| *id == request_id)?;
         Some(self.doing.swap_remove(at).1)
     }
 
-    /// Asks again later.
+    /// Schedules a request for a retry.
     pub fn ask_again(&mut self, chore: Chore, retry_at: Instant) {
         self.chores.push_front(chore);
         self.hold_until(retry_at);
     }
 
-    /// Nothing leaves before then.
+    /// Pauses sending until `at`.
     pub fn pause_until(&mut self, at: Instant) {
         self.hold_until(at);
     }

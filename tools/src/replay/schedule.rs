@@ -1,7 +1,8 @@
-//! Which messages may go out, given what each sender has received.
+//! Decides which messages may be sent, based on what each sender has received.
 //!
-//! A conversation is one sequence: message i + 1 follows message i once its sender has received i, or has
-//! written i itself. What always holds: a message is released once, and after all those before it.
+//! A conversation is one sequence: message i + 1 may be sent once its sender has received or written message i.
+//!
+//! Invariant: each message is released once, and after all earlier messages of its conversation.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -10,24 +11,24 @@ use std::time::Duration;
 
 use super::chat::Chat;
 
-/// What of each conversation has been released.
+/// Release progress of each conversation.
 pub struct Schedule {
     /// Per conversation: the first index not yet released.
     next: Vec<u32>,
 }
 
 impl Schedule {
-    /// Nothing released yet.
+    /// Creates a schedule with nothing released.
     pub fn new(chat: &Chat) -> Schedule {
         Schedule { next: vec![0; chat.conversations.len()] }
     }
 
-    /// The first run of a conversation, which waits for nobody.
+    /// Releases a conversation's first run of messages, which waits for nothing.
     pub fn begin(&mut self, chat: &Chat, conversation: u32) -> Range<u32> {
         if self.next[conversation as usize] == 0 { self.release_run(chat, conversation) } else { 0..0 }
     }
 
-    /// `user` has received message `index`: the indexes that releases, all by `user`.
+    /// Records that `user` received message `index`. Returns the indexes that this releases, all written by `user`.
     pub fn received(&mut self, chat: &Chat, conversation: u32, user: u32, index: u32) -> Range<u32> {
         let next = self.next[conversation as usize];
         let waited_for =
@@ -35,7 +36,7 @@ impl Schedule {
         if waited_for { self.release_run(chat, conversation) } else { 0..0 }
     }
 
-    /// The next message and those its sender wrote directly after it.
+    /// Releases the next message and those that its sender wrote directly after it.
     fn release_run(&mut self, chat: &Chat, conversation: u32) -> Range<u32> {
         let start = self.next[conversation as usize];
         let sender = chat.sender(conversation, start);
@@ -53,12 +54,12 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// So many messages a second, all conversations together.
+    /// Creates a pacer for a total rate across all conversations.
     pub fn new(messages_per_s: f64) -> Pace {
         Pace { interval: Duration::from_secs_f64(1.0 / messages_per_s), waiting: BinaryHeap::new() }
     }
 
-    /// When message `message` of the file is due, after the start.
+    /// Returns when `message` is due, relative to the start.
     pub fn due(&self, message: u32) -> Duration {
         // f64 is exact enough: a day at 10,000/s is off by nanoseconds.
         Duration::from_secs_f64(self.interval.as_secs_f64() * f64::from(message))

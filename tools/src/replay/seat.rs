@@ -1,32 +1,32 @@
 //! One member's view of one conversation, checked record by record.
 //!
-//! What always holds: `next` only grows; everything below it this member has received or has written itself.
+//! Invariant: `next` only grows, and the member has received or written every message below it.
 //!
-//! A connection is not told its own messages, only that they are durable; another connection of the same user is.
-//! So between two messages of others any number of own ones may or may not show.
+//! A connection receives only acks for its own messages, while the user's other connections receive the messages. Any
+//! number of the member's own messages may therefore be present or absent between two messages from others.
 
 use super::chat::Chat;
 
-/// A member's place in a conversation.
+/// A member's position in a conversation.
 #[derive(Debug)]
 pub struct Seat {
-    /// Whose.
+    /// The member.
     pub user: u32,
-    /// Where.
+    /// The conversation.
     pub conversation: u32,
     /// First index not yet received.
     pub next: u32,
-    /// Messages known to be stored: where a fill has to reach.
+    /// Number of messages known to be stored. A fill must read up to here.
     pub known: u32,
-    /// A history request for what is missing is on its way.
+    /// Whether a history request for missing messages is in flight.
     pub filling: bool,
-    /// First index this connection has not pushed yet.
+    /// First index not yet pushed on this connection.
     pushed: u32,
-    /// The server said at attach that this conversation has news: older ones may be left to history.
+    /// Attach reported new records in this conversation, so older ones may have to be read from history.
     announced: bool,
 }
 
-/// How a record came.
+/// How a record arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Came {
     /// Pushed.
@@ -35,20 +35,20 @@ pub enum Came {
     Read,
 }
 
-/// What a record is to a member.
+/// Classification of a received record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Taken {
-    /// The next one by somebody else.
+    /// The next message from another user.
     New,
     /// One of the member's own.
     Own,
-    /// One it has already, rightly sent again (another connection, or history).
+    /// A legitimate repeat, from another connection or from history.
     Known,
-    /// One beyond what comes next; those between are to be read.
+    /// A later message; the skipped ones must be read from history.
     Ahead,
     /// Pushed twice on one connection, or backwards.
     Repeated,
-    /// One beyond what comes next though nothing allowed leaving some out.
+    /// A later message, although nothing permitted skipping any.
     Hole,
 }
 
@@ -58,25 +58,25 @@ impl Seat {
         Seat { user, conversation, next: 0, known: 0, filling: false, pushed: 0, announced: false }
     }
 
-    /// A new connection: the server may repeat what it cannot know to have arrived.
+    /// Resets push tracking for a new connection, on which the server may repeat unconfirmed records.
     pub fn reconnected(&mut self) {
         self.pushed = 0;
         self.filling = false;
         self.announced = false;
     }
 
-    /// The server says, at attach, how many messages there are.
+    /// Records the message count that the server reported at attach.
     pub fn announced(&mut self, messages: u32) {
         self.announced = true;
         self.known = self.known.max(messages);
     }
 
-    /// Whether others' messages are known to be stored that this member has not received.
+    /// Whether the member lacks messages from others that are known to be stored.
     pub fn is_behind(&self, chat: &Chat) -> bool {
         self.known > self.skip_own(chat, self.next, self.known)
     }
 
-    /// Takes message `index`.
+    /// Classifies message `index` and advances the position.
     pub fn take(&mut self, chat: &Chat, index: u32, came: Came) -> Taken {
         let own = chat.sender(self.conversation, index) == self.user;
         if came == Came::Pushed {

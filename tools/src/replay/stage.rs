@@ -1,8 +1,9 @@
-//! The loop that plays a file: every user's connection on one thread.
+//! The replay's event loop, which drives all connections on one thread.
 //!
-//! A turn: release what is due, connect whoever is to be connected, write what may leave, wait, read what came.
-//! What always holds: a turn that wakes up drains everything that is there before it writes, so that what belongs
-//! together leaves together; the loop ends by itself when nothing has moved for [`PATIENCE`].
+//! Each turn releases due messages, opens connections, writes, waits and reads.
+//!
+//! Invariants: a turn reads all available input before the next write, so that related messages are batched. The loop
+//! ends after [`PATIENCE`] without progress.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -20,21 +21,21 @@ use crate::bench::poll::Poller;
 use crate::bench::wire::{Id, Link, Malformed, SendAck};
 use crate::exit::Failure;
 
-/// Without any progress for so long the replay gives up.
+/// The replay gives up after this long without progress.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Longest wait for one connection to stand: the loop is held up meanwhile.
+/// Connect timeout. Connecting blocks the loop.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Connections begun in one turn.
+/// Maximum new connections per turn.
 const CONNECTS_A_TURN: usize = 64;
-/// Longest turn without an event.
+/// Maximum wait for an event.
 const TURN: Duration = Duration::from_millis(50);
-/// A connection silent for so long says something (servers close silent ones after 90 s by default).
+/// Idle time before a ping. By default, servers close idle connections after 90 s.
 const QUIET: Duration = Duration::from_secs(20);
 
-/// What is being done.
+/// Phases of a replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Everybody connects.
+    /// All users connect.
     Connecting,
     /// Groups are created.
     Creating,
@@ -42,37 +43,37 @@ pub enum Phase {
     Playing,
     /// Everything is read back.
     Reading,
-    /// All is compared.
+    /// Verification is complete.
     Done,
 }
 
-/// Why playing stopped.
+/// The reason a replay failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StageError {
-    /// The server refuses for good.
+    /// The server refused a request permanently.
     #[error("{what}: the server answered {number}: {message}")]
     Refused {
-        /// What was asked.
+        /// The request.
         what: String,
-        /// The code.
+        /// The error code.
         number: u32,
-        /// Its words.
+        /// The error message.
         message: String,
     },
-    /// Bytes that are not the protocol.
+    /// The server sent malformed data.
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// The system refuses.
+    /// An I/O error.
     #[error(transparent)]
     Io(#[from] std::io::Error),
-    /// Nothing moved.
+    /// No progress was made.
     #[error("no progress for {} s while {phase:?}: {outstanding} requests and messages unanswered, {deliveries} deliveries missing{last}", PATIENCE.as_secs())]
     Stalled {
-        /// Then.
+        /// The phase that stalled.
         phase: Phase,
-        /// Then.
+        /// Number of unanswered messages and requests.
         outstanding: usize,
-        /// Then.
+        /// Number of missing deliveries.
         deliveries: u64,
         /// The last error of a connection.
         last: String,
@@ -80,7 +81,7 @@ pub enum StageError {
 }
 
 impl StageError {
-    /// With the exit code it deserves.
+    /// Converts to a failure with the matching exit code.
     pub fn into_failure(self) -> Failure {
         match self {
             StageError::Refused { .. } => Failure::Refused(self.into()),
@@ -90,22 +91,22 @@ impl StageError {
     }
 }
 
-/// Hears of progress.
+/// Observer of progress.
 pub trait Audience {
-    /// A phase begins.
+    /// Called when a phase begins.
     fn phase(&mut self, phase: Phase, stage: &Stage);
-    /// So many of the phase's steps are done.
+    /// Called with the number of completed steps in the phase.
     fn progress(&mut self, phase: Phase, done: u64, of: u64);
 }
 
-/// Everything a replay is made of.
+/// The state of a replay.
 pub struct Stage {
     pub(super) chat: Chat,
     pub(super) players: Vec<Player>,
     pub(super) groups: Vec<Group>,
     pub(super) conversations: HashMap<Id, u32>,
     pub(super) seats: Vec<Seat>,
-    /// Per conversation: its first seat; they lie in the order of its members.
+    /// Index of each conversation's first seat. Its seats follow in member order.
     pub(super) first_seat: Vec<u32>,
     pub(super) schedule: Schedule,
     pub(super) pace: Option<Pace>,
@@ -133,7 +134,7 @@ pub struct Stage {
 }
 
 impl Stage {
-    /// A replay that has not begun. `run` names its groups; `rate` paces it.
+    /// Prepares a replay. `run` prefixes the names of its groups, and `rate` paces it.
     pub fn new(
         chat: Chat,
         accounts: Vec<Account>,
@@ -176,7 +177,7 @@ impl Stage {
         })
     }
 
-    /// Plays to the end.
+    /// Runs the replay to completion.
     pub fn play(mut self, audience: &mut dyn Audience) -> Result<Tally, StageError> {
         audience.phase(self.phase, &self);
         while self.phase != Phase::Done {
@@ -199,14 +200,14 @@ impl Stage {
         &self.chat
     }
 
-    /// What the conversations have become.
+    /// Returns the group of each conversation.
     pub fn groups(&self) -> &[Group] {
         &self.groups
     }
 
     // ---- phases -----------------------------------------------------------------------------------
 
-    /// (done, of) of this phase.
+    /// Returns the completed and total steps of the current phase.
     fn progress(&self) -> (u64, u64) {
         match self.phase {
             Phase::Connecting => (self.tally.attached, self.players.len() as u64),
@@ -246,7 +247,7 @@ impl Stage {
         }
     }
 
-    /// The last member reads: the one who heard most of it from others.
+    /// Starts the read-back as each conversation's last member, who received most of it from others.
     fn ask_readers(&mut self) {
         for conversation in 0..self.groups.len() as u32 {
             let members = &self.chat.conversations[conversation as usize].members;
@@ -264,7 +265,7 @@ impl Stage {
         }
     }
 
-    /// These messages of a conversation may go (when they are due).
+    /// Releases messages of a conversation, to be sent when they are due.
     pub(super) fn release(&mut self, conversation: u32, run: std::ops::Range<u32>) {
         for index in run {
             let message = self.chat.conversations[conversation as usize].messages[index as usize];
@@ -283,8 +284,8 @@ impl Stage {
         let offset_ns = (play_begun - self.begun).as_nanos() as u64;
         while let Some(pace) = &mut self.pace {
             let Some(message) = pace.take_due(now - play_begun) else { return };
-            // A message is sent when it is due, or when its sender could write it, whichever is later. Being
-            // late in taking it up counts as waiting.
+            // Latency starts when the message is due or when its sender could write it, whichever is later. Any delay
+            // in this loop counts towards it.
             let due_ns = offset_ns + pace.due(message).as_nanos() as u64;
             let sent = &mut self.sent_ns[message as usize];
             *sent = due_ns.max(*sent);
@@ -333,7 +334,7 @@ impl Stage {
         due.map_or(TURN, |due| (self.play_begun + due).saturating_duration_since(Instant::now()).min(TURN))
     }
 
-    /// Now and then: connects who is to be connected, keeps quiet connections alive, ends holds.
+    /// Periodically opens connections, pings idle ones and ends expired pauses.
     fn sweep(&mut self) -> Result<(), StageError> {
         if self.now - self.swept < Duration::from_millis(10) {
             return Ok(());
@@ -371,7 +372,7 @@ impl Stage {
         Ok(())
     }
 
-    /// A connection ended: its user comes back later.
+    /// Handles a lost connection. The user reconnects later.
     pub(super) fn lose(&mut self, user: u32, why: &dyn std::fmt::Display) {
         self.last_error = why.to_string();
         let player = &mut self.players[user as usize];
@@ -425,7 +426,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Reads what is there, frame by frame.
+    /// Reads and handles all available frames.
     fn read(&mut self, user: u32) -> Result<(), StageError> {
         let Some(link) = &mut self.players[user as usize].link else { return Ok(()) };
         let ended = link.receive().err();

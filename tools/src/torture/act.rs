@@ -1,4 +1,4 @@
-//! What a client does next: a choice by chance, without IO.
+//! Randomly chooses a client's next action. No I/O.
 
 use logstore::id::{ConversationId, UserId};
 use rand::RngExt;
@@ -6,45 +6,45 @@ use rand::rngs::SmallRng;
 
 use super::stage::Place;
 
-/// Messages of one burst, at most.
+/// Maximum messages per burst.
 pub const BURST_MAX: usize = 8;
-/// Messages that a choice sends in the mean: 8 of 10 choices send 4.5.
+/// Mean messages per action: 8 of 10 actions send 4.5 on average.
 pub const MESSAGES_A_CHOICE: f64 = 3.6;
 
 /// The same when every burst is cut to one message.
 pub const SINGLE_MESSAGES_A_CHOICE: f64 = 0.8;
 
-/// A choice.
+/// A client action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// So many messages, one behind the other, without waiting for answers.
+    /// Send this many messages without waiting for acks.
     Send(ConversationId, usize),
-    /// Ask how far a conversation goes.
+    /// Read a conversation's head.
     Read(ConversationId),
-    /// Take somebody into a group, or out of it.
+    /// Change a group's membership.
     Change(ConversationId, Who),
-    /// Close the connection, whatever is on its way.
+    /// Close the connection, regardless of requests in flight.
     Cut,
-    /// Forget everything but how far one has come, and begin anew.
+    /// Simulate a client restart, keeping only the sync progress.
     Die,
 }
 
-/// Whose membership changes, how.
+/// A membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Who {
-    /// Is added by the owner.
+    /// The owner adds this user.
     Add(UserId),
-    /// Is removed by the owner.
+    /// The owner removes this user.
     Remove(UserId),
-    /// Goes by themselves.
+    /// The acting user leaves.
     Leave,
 }
 
-/// Chooses for somebody who may be in these places; where they are not `inside` they seldom try.
+/// Chooses an action for `user` in one of `places`. Groups that the user is not `inside` are rarely chosen.
 pub fn choose(chance: &mut SmallRng, user: UserId, places: &[Place], inside: impl Fn(ConversationId) -> bool) -> Act {
     let mut place = &places[chance.random_range(0..places.len())];
     if place.owner.is_some() && !inside(place.conversation) && chance.random_range(0..10) > 0 {
-        // Of 1:1s, which come last, everybody has one.
+        // 1:1s come last, and every user has one.
         place = &places[places.len() - 1];
     }
     let conversation = place.conversation;
@@ -63,7 +63,7 @@ fn change(chance: &mut SmallRng, user: UserId, place: &Place) -> Option<Who> {
         return Some(Who::Leave);
     }
     let other = place.people[chance.random_range(0..place.people.len())];
-    // As many as leave have to be added, and more: an owner is one of many.
+    // Favour adding: one owner has to make up for many members leaving.
     match chance.random_range(0..4) {
         _ if other == owner => None,
         0 => Some(Who::Remove(other)),

@@ -1,4 +1,4 @@
-//! Nodes of this command's own: real processes, in a directory that goes with them.
+//! The cluster under test: real child processes in a temporary directory.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -20,42 +20,42 @@ use crate::bench::disk_syncs::{self, SyncsUpto};
 use crate::bench::page::Page;
 use crate::exit::Failure;
 
-/// Of a dev node.
+/// Number of shards, as on a dev node.
 pub const SHARDS: u16 = 4;
 
-/// The nodes, and gateways of their own. Dropping it kills them.
+/// The nodes and standalone gateways. Dropping it kills them.
 pub struct Cluster {
     nodes: Vec<Node>,
     gateways: Vec<Gateway>,
-    /// `None` of one that is alone.
+    /// `None` for a single node.
     network: Option<Network>,
     /// What is cut of each node's network.
     cuts: BTreeMap<Replica, Cut>,
-    /// What the nodes have counted in all their lives.
+    /// The nodes' metrics, accumulated across restarts.
     counted: Page,
-    // Goes after the nodes.
+    // Dropped after the nodes.
     dir: tempfile::TempDir,
 }
 
-/// What nodes are wanted.
+/// Specification of the cluster.
 #[derive(Clone, Debug)]
 pub struct Wanted {
-    /// How many.
+    /// Number of nodes.
     pub nodes: u16,
-    /// How many gateways of their own.
+    /// Number of standalone gateways.
     pub gateways: u16,
     /// The binary that each is started from; `None`: this one.
     pub binary: Option<PathBuf>,
-    /// Each is started with these besides.
+    /// Extra arguments for every process.
     pub arguments: Vec<String>,
-    /// With disks whose power can be cut.
+    /// Whether to use disks that can simulate power loss.
     pub with_disks: bool,
-    /// What connects them; `None`: the best there is.
+    /// The kind of network. `None` selects the best available.
     pub network: Option<network::Kind>,
 }
 
 impl Cluster {
-    /// Starts them; returns when all are ready.
+    /// Starts all processes and waits until they are ready.
     pub fn start(wanted: &Wanted) -> Result<Cluster, Failure> {
         let private = std::os::unix::fs::PermissionsExt::from_mode(logstore::io::private::DIR_MODE);
         let dir = tempfile::Builder::new().prefix("skein-torture-").permissions(private).tempdir()?;
@@ -85,22 +85,23 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Where each node takes clients, in order.
+    /// Returns each node's client address, in order.
     pub fn listen(&self) -> Vec<SocketAddr> {
         self.nodes.iter().map(Node::listen).collect()
     }
 
-    /// Where clients may connect: at every node, then at every gateway of its own.
+    /// Returns all client addresses: the nodes', then the standalone gateways'.
     pub fn entries(&self) -> Vec<SocketAddr> {
         self.nodes.iter().map(Node::listen).chain(self.gateways.iter().map(Gateway::listen)).collect()
     }
 
-    /// Where the keys are that all have.
+    /// Returns the directory with the shared keys.
     pub fn data_dir(&self) -> PathBuf {
         self.dir.path().to_owned()
     }
 
-    /// What a node leads; of one that is alone, and of all, everything. A gateway leads nothing.
+    /// Returns the shards that a node leads: all of them for a single node or for replica 0 (all nodes), and none for a
+    /// gateway.
     pub fn led_by(&self, replica: Replica) -> Vec<u16> {
         match (usize::from(replica.0), self.nodes.len()) {
             (0, _) | (1, 1) => (0..SHARDS).collect(),
@@ -108,23 +109,23 @@ impl Cluster {
         }
     }
 
-    /// Takes into account what the nodes have counted: before a fault, for it may take that with it.
+    /// Accumulates the nodes' metrics. Call this before a fault, which may lose them.
     pub fn count(&mut self) {
         self.nodes.iter_mut().for_each(|node| node.count(&mut self.counted));
     }
 
-    /// How long the syncs of all journals took, as of the last count.
+    /// Returns the sync durations of all journals, as of the last `count`.
     pub fn syncs(&self) -> Vec<SyncsUpto> {
         disk_syncs::of_journals(&Page::default(), &self.counted)
     }
 
-    /// From now on a node's disk syncs nothing and says that it did.
+    /// Makes a node's disk report successful syncs without performing them.
     pub fn lie(&mut self, replica: Replica) -> anyhow::Result<()> {
         self.all_run()?;
         self.node(replica)?.lie()
     }
 
-    /// Makes a fault; gives the moment from which it holds.
+    /// Injects a fault and returns when it took effect.
     pub fn hit(&mut self, replica: Replica, kind: FaultKind) -> anyhow::Result<Instant> {
         self.all_run()?;
         match kind {
@@ -134,11 +135,11 @@ impl Cluster {
             FaultKind::SyncFails => self.node(replica)?.fail_to_sync()?,
             FaultKind::Pause => self.node(replica)?.pause()?,
             FaultKind::PauseGateway => self.gateway(replica)?.pause()?,
-            // What is cut changes while it lasts.
+            // The cuts change during a partition; see `cut`.
             FaultKind::Partition => {}
         }
         let holds = Instant::now();
-        // Nobody is answered by a process that is gone; what becomes of its disk takes a while.
+        // The fault is already in effect, since a dead process answers nobody. Handling its disk takes longer.
         match kind {
             FaultKind::Power => self.node(replica)?.cut_power()?,
             FaultKind::PowerAll => self.nodes.iter_mut().try_for_each(Node::cut_power)?,
@@ -204,7 +205,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Fails if a process ended that nobody killed.
+    /// Fails if a process exited without being killed.
     pub fn all_run(&mut self) -> anyhow::Result<()> {
         let first_gateway = self.nodes.len() + 1;
         let mut nodes = self.nodes.iter_mut().zip(1..);
@@ -215,7 +216,8 @@ impl Cluster {
 
     /// Kills all nodes, at once.
     pub fn end(&mut self) {
-        // One that is waited for leaves the others time to write what they have acknowledged.
+        // Signal all nodes first. Waiting for each in turn would give the others time to write what they have
+        // acknowledged.
         self.nodes.iter().for_each(|node| drop(node.signal(Signal::KILL)));
         self.nodes.iter_mut().for_each(Node::kill);
     }
@@ -225,7 +227,7 @@ impl Cluster {
         at.and_then(|at| self.nodes.get_mut(at)).with_context(|| format!("there is no node {}", replica.0))
     }
 
-    /// Gateways are numbered on from the nodes.
+    /// Gateway numbers continue after the node numbers.
     fn gateway(&mut self, replica: Replica) -> anyhow::Result<&mut Gateway> {
         let at = usize::from(replica.0).checked_sub(self.nodes.len() + 1);
         at.and_then(|at| self.gateways.get_mut(at)).with_context(|| format!("there is no gateway {}", replica.0))

@@ -1,7 +1,8 @@
-//! One person's client: sends, reads, joins and leaves, loses its connection, dies and begins anew, and writes everything down.
+//! One user's client. It sends, reads, joins and leaves, drops its connection, restarts, and records every event.
 //!
-//! What always holds: an `invoke` is noted before the message is given to the client library; no more than [`UNSETTLED_MAX`] messages wait for
-//! their ack, but for those of a witness; what a client that died had under way is never heard of again by its sender, and so is unknown.
+//! Invariants: an `invoke` is recorded before the message is passed to the client library. At most [`UNSETTLED_MAX`]
+//! messages await an ack, not counting those of a probe client (`Witness`). A restarted client never learns the outcome
+//! of the messages it had in flight, so that outcome is unknown.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -30,33 +31,33 @@ use super::recorder::Recorder;
 use super::stage::{Place, change_of};
 use super::witness::{self, Witness};
 
-/// Messages without an ack; who has more waits.
+/// Maximum unacknowledged messages. Further sends are skipped.
 const UNSETTLED_MAX: usize = 64;
-/// Requests under way.
+/// Maximum requests in flight.
 const REQUESTS_MAX: usize = 8;
-/// Between attempts to begin.
+/// Delay between retries.
 const TRY_AGAIN: Duration = Duration::from_millis(50);
-/// Refusals below this number are decisions; the others say that nothing is known.
+/// Error codes below this are definite refusals. With the others, the outcome is unknown.
 const DECISIONS_END: u32 = 400;
 
-/// What everybody does now.
+/// The current phase of the run.
 #[derive(Clone)]
 pub enum Phase {
-    /// Load.
+    /// Generate load.
     Load,
-    /// Nothing new; what is under way is brought to its end.
+    /// Start nothing new, and finish what is in flight.
     Settle,
-    /// Everything was read back: a client is done when it has been given all of this.
+    /// Everything was read back. A client is done once it has received up to these heads.
     Finish(Arc<HashMap<(UserId, ConversationId), SeqId>>),
 }
 
-/// What a client is made of.
+/// A client's configuration and state.
 pub struct Device {
-    /// Whose it is.
+    /// Its user.
     pub user: UserId,
-    /// For `hello`.
+    /// Access token for `hello`.
     pub token: String,
-    /// Where it may connect: the nodes, then gateways of their own.
+    /// Addresses it may connect to: the nodes, then the standalone gateways.
     pub listen: Vec<SocketAddr>,
     /// Its position in `listen` at first, so that every process has clients. Later it chooses by chance.
     pub first_entry: Option<usize>,
@@ -64,27 +65,27 @@ pub struct Device {
     pub keeps_connection: bool,
     /// It sends one message where it would send a burst.
     pub sends_singly: bool,
-    /// Where it may write.
+    /// Conversations it may write to.
     pub places: Vec<Place>,
-    /// If it is one.
+    /// Set if this is a probe client.
     pub witness: Option<Witness>,
-    /// Mean time between two choices.
+    /// Mean time between actions.
     pub pace: Duration,
-    /// Its own.
+    /// Its own random generator.
     pub chance: SmallRng,
-    /// Everybody's.
+    /// The shared recorder.
     pub recorder: Arc<Recorder>,
-    /// Everybody's.
+    /// The shared phase.
     pub phase: watch::Receiver<Phase>,
-    /// Its connections that it closed itself: what was on its way may travel twice.
+    /// Number of connections it closed itself. After each, messages in flight may be sent twice.
     pub cuts: Arc<AtomicU64>,
-    /// Conversations that the last change it was told of let it into.
+    /// Conversations it is a member of, according to the last membership change it received.
     pub inside: HashSet<ConversationId>,
-    /// Told once everything it has under way has come to its end.
+    /// Notified once it has nothing left in flight.
     pub settled: tokio::sync::mpsc::Sender<UserId>,
 }
 
-/// A client between its birth and its death.
+/// A client's state between two restarts.
 struct Life {
     session: Session,
     sender: SessionSender,
@@ -97,7 +98,7 @@ struct Life {
 
 type Task<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// A message whose fate is known.
+/// A message with its outcome.
 struct Settled {
     conversation: ConversationId,
     id: ClientMsgId,
@@ -112,7 +113,7 @@ enum End {
 }
 
 impl Device {
-    /// Lives until everything is told.
+    /// Runs the client until it has received everything.
     pub async fn run(mut self) -> anyhow::Result<()> {
         let mut progress = Progress::default();
         for pipeline in 1.. {
@@ -120,7 +121,7 @@ impl Device {
             if let End::Done = self.live(&mut life, pipeline, &mut progress).await? {
                 break;
             }
-            // Nobody hears the answers to what it had under way.
+            // Probe again: the acks for messages in flight are lost with the restart.
             self.witness.iter_mut().for_each(|witness| witness.faults.mark_changed());
         }
         Ok(())
@@ -161,7 +162,7 @@ impl Device {
             match &phase {
                 Phase::Settle if is_quiet && !told_settled => {
                     told_settled = true;
-                    // Whoever waits for it has given up if it is gone.
+                    // If the receiver is gone, it has given up waiting.
                     let _ = self.settled.send(self.user).await;
                 }
                 Phase::Finish(heads) if self.has_all(heads, progress) => return Ok(End::Done),
@@ -191,12 +192,13 @@ impl Device {
         }
     }
 
-    /// A refusal is final only if this was the same when the message was sent: else an earlier attempt of it may still be on its way.
+    /// Returns the disturbance count. A refusal is final only if this is unchanged since the send; otherwise an earlier
+    /// attempt may still be in flight.
     fn disturbances(&self) -> u64 {
         disturbances(&self.recorder, &self.cuts)
     }
 
-    /// Between nothing and twice the mean.
+    /// Returns a random delay between zero and twice the mean.
     fn wait(&mut self) -> Duration {
         self.pace.mul_f64(self.chance.random_range(0.0..2.0))
     }
@@ -261,7 +263,7 @@ impl Device {
         }
     }
 
-    /// Does what chance says; `true`: dies of it.
+    /// Performs a random action. Returns `true` if the client restarts.
     async fn act(&mut self, life: &mut Life, pipeline: u32) -> anyhow::Result<bool> {
         match choose(&mut self.chance, self.user, &self.places, |at| self.inside.contains(&at)) {
             Act::Send(conversation, count) if life.tickets.len() + count <= UNSETTLED_MAX => {
@@ -282,7 +284,7 @@ impl Device {
                 }
             }
             Act::Die => return Ok(true),
-            // Enough is under way.
+            // Too much is in flight, so skip the action.
             Act::Send(..) | Act::Read(_) | Act::Change(..) => {}
         }
         Ok(false)
@@ -313,7 +315,7 @@ impl Device {
         Ok(())
     }
 
-    /// Asks once for the newest record, and has read it then; an answer that does not come says nothing.
+    /// Reads the newest record once and marks it as read. Nothing is recorded without a response.
     fn read(&self, life: &Life, conversation: ConversationId) -> impl Future<Output = ()> + Send + 'static {
         let (recorder, sender, user, replica) = (self.recorder.clone(), life.sender.clone(), self.user, life.replica);
         async move {
@@ -324,14 +326,14 @@ impl Device {
             if let Ok(page) = connection.history(query).await {
                 recorder.note(user, conversation, ClientMsgId(0), page.head, Op::Read { since_ns, replica });
                 if page.head != SeqId(0) {
-                    // Lost, he has not read it.
+                    // If the receipt is lost, the record just stays unread.
                     let _ = connection.read(&[(conversation, page.head)]).await;
                 }
             }
         }
     }
 
-    /// Changes who is a member, under one id until an answer comes.
+    /// Changes a group's membership, retrying with the same id until it gets a response.
     fn change(&self, life: &Life, group: ConversationId, who: Who) -> impl Future<Output = ()> + Send + 'static {
         let (recorder, cuts) = (self.recorder.clone(), self.cuts.clone());
         let (sender, user) = (life.sender.clone(), self.user);
@@ -351,7 +353,7 @@ impl Device {
                     Ok(done) if done.seq_id != SeqId(0) => {
                         return recorder.note(user, group, id, done.seq_id, Op::Ack);
                     }
-                    // Nothing was to be changed.
+                    // The request changed nothing.
                     Ok(_) if is_decided => return recorder.note(user, group, id, SeqId(0), Op::Refuse),
                     Err(Error::Refused(refusal)) if is_decided && refusal.number < DECISIONS_END => {
                         return recorder.note(user, group, id, SeqId(0), Op::Refuse);

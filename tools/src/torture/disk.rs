@@ -1,6 +1,6 @@
-//! A disk of its own for a node's data, whose power can be cut: XFS in an image file, shut down without writing back what nobody synced.
+//! A node's disk that can simulate power loss: XFS in an image file, shut down without writing back unsynced data.
 //!
-//! What always holds: it is unmounted when it is dropped, whatever became of it. Needs root, and the tools of XFS.
+//! It is always unmounted when dropped. Requires root and the XFS tools.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,17 +9,17 @@ use anyhow::{Context, bail};
 
 use super::fault::FaultKind;
 
-/// Room for a run; the image takes what is written.
+/// Size of the image, enough for a run. The file is sparse.
 const BYTES: u64 = 4 << 30;
 
-/// One of them, mounted where the node's data lies.
+/// A disk mounted at a node's data directory.
 pub struct Disk {
     image: PathBuf,
     at: PathBuf,
 }
 
 impl Disk {
-    /// Makes an empty one, and mounts it at a directory that it makes, too.
+    /// Creates an empty disk and mounts it at `at`, creating that directory.
     pub fn create(at: &Path) -> anyhow::Result<Disk> {
         let image = at.with_extension("img");
         std::fs::create_dir_all(at)?;
@@ -30,13 +30,13 @@ impl Disk {
         Ok(disk)
     }
 
-    /// What is not synced is gone. Nobody may have a file open.
+    /// Discards all unsynced data. No file may be open.
     pub fn cut_power(&self) -> anyhow::Result<()> {
         run("xfs_io", &["-x".as_ref(), "-c".as_ref(), "shutdown".as_ref(), &self.at])?;
         run("umount", &[&self.at])
     }
 
-    /// It is there again.
+    /// Mounts the disk.
     pub fn mount(&self) -> anyhow::Result<()> {
         run("mount", &["-o".as_ref(), "loop".as_ref(), &self.image, &self.at])
     }
@@ -44,12 +44,12 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // Without power it is not mounted, and that is as good.
+        // This fails harmlessly if a power cut has already unmounted it.
         let _ = run("umount", &[&self.at]);
     }
 }
 
-/// Whether disks can do all of this here; if not, what is missing.
+/// Checks that this machine supports these faults. The error says what is missing.
 pub fn check(kinds: &[FaultKind]) -> Result<(), &'static str> {
     let finds = |tool: &str| Command::new(tool).arg("-V").output().is_ok();
     if kinds.iter().any(|kind| kind.needs_strace()) && !finds("strace") {

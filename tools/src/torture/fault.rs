@@ -1,4 +1,4 @@
-//! What can be done to a node, to all of them, or to a gateway before them.
+//! The faults that can be injected into one node, all nodes or a gateway.
 
 use serde::Serialize;
 
@@ -8,11 +8,11 @@ use super::history::Replica;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultKind {
-    /// kill -9, and a start from what is on disk.
+    /// kill -9, then a restart from disk.
     Kill,
-    /// The same of all nodes at once.
+    /// The same for all nodes at once.
     KillAll,
-    /// The same of a gateway of its own, which holds nothing.
+    /// The same for a standalone gateway, which has no state.
     KillGateway,
     /// SIGSTOP, and SIGCONT later.
     Pause,
@@ -20,18 +20,18 @@ pub enum FaultKind {
     PauseGateway,
     /// Cut off from the other nodes, in both directions or in one.
     Partition,
-    /// kill -9, and everything is gone that the disk was not made to sync.
+    /// kill -9, with the loss of all unsynced data.
     Power,
-    /// The same of all nodes at once.
+    /// The same for all nodes at once.
     PowerAll,
-    /// The disk fails to sync: the node has to end by itself, and is started again.
+    /// Syncs fail. The node must exit by itself, and is then restarted.
     SyncFails,
-    /// For some seconds the disk says that it synced, and did not. Then its power is cut.
+    /// For a few seconds the disk reports syncs without performing them. Then its power is cut.
     SyncLies,
 }
 
 impl FaultKind {
-    /// As it is typed and printed.
+    /// Returns the name used on the command line and in output.
     pub fn name(self) -> &'static str {
         match self {
             FaultKind::Kill => "kill",
@@ -47,14 +47,14 @@ impl FaultKind {
         }
     }
 
-    /// Whom it hits, for people.
+    /// Names the fault's target for display.
     pub fn whom(self, replica: Replica) -> String {
         if self.hits_gateway() { format!("gateway {}", replica.0) } else { replica.name() }
     }
 
-    /// How many nodes it takes for the fault to mean anything.
+    /// Returns the minimum number of nodes for this fault to be meaningful.
     pub fn nodes_min(self) -> u16 {
-        // What one alone had acknowledged and lost, nobody has.
+        // A single node could not recover acknowledged data that it lost.
         if matches!(self, FaultKind::Partition | FaultKind::SyncLies) { 3 } else { 1 }
     }
 
@@ -83,7 +83,7 @@ impl FaultKind {
         matches!(self, FaultKind::Power | FaultKind::PowerAll | FaultKind::SyncLies)
     }
 
-    /// Whether strace has to come between a node and its disk.
+    /// Whether the fault is injected into system calls with strace.
     pub fn needs_strace(self) -> bool {
         matches!(self, FaultKind::SyncFails | FaultKind::SyncLies)
     }

@@ -1,4 +1,4 @@
-//! What a run prints.
+//! Results of a torture run.
 
 use std::collections::BTreeMap;
 
@@ -12,69 +12,69 @@ use crate::bench::latency::Latency;
 use crate::exit::{Failure, Outcome};
 use crate::output::Format;
 
-/// The figures, as `-o json` gives them.
+/// The results, as `-o json` prints them.
 #[derive(Clone, Debug, Serialize)]
 pub struct Figures {
     /// `pass`, or `fail`.
     pub verdict: &'static str,
-    /// Repeats the plan.
+    /// The seed, which reproduces the plan.
     pub seed: u64,
-    /// How many.
+    /// Number of nodes.
     pub nodes: u16,
-    /// Gateways of their own before them.
+    /// Number of standalone gateways.
     pub gateways: u16,
-    /// Of the load.
+    /// Duration of the load.
     pub seconds: f64,
-    /// By kind.
+    /// Number of faults by kind.
     pub faults: BTreeMap<&'static str, u64>,
     /// Faults that hit a node which led a shard at that moment.
     pub led: u64,
     /// The same by kind.
     pub led_by_fault: BTreeMap<&'static str, u64>,
-    /// Messages and changes of members.
+    /// Messages and membership changes sent.
     pub sends: u64,
-    /// Durable.
+    /// Sends acknowledged as durable.
     pub acked: u64,
-    /// Refused for good.
+    /// Sends refused permanently.
     pub refused: u64,
-    /// Neither.
+    /// Sends with an unknown outcome.
     pub unknown: u64,
-    /// Records that clients were given.
+    /// Records delivered to clients.
     pub deliveries: u64,
     /// Records in `deliver` frames, before the client library drops duplicates.
     pub pushes: u64,
-    /// In the history.
+    /// Events in the history.
     pub events: u64,
-    /// Broken promises.
+    /// Violated guarantees.
     pub findings: u64,
-    /// By point of the checker.
+    /// Findings by check.
     pub findings_by_point: BTreeMap<&'static str, u64>,
-    /// Some of them in words.
+    /// Descriptions of some findings.
     pub examples: Vec<String>,
     /// From a fault to the first durable ack of a message sent after it, by shard that the node led.
     pub recovery_ms: RecoveryMs,
     /// The same by kind of fault.
     pub recovery_ms_by_fault: BTreeMap<&'static str, RecoveryMs>,
-    /// Every one of them, in whole milliseconds: percentiles of several runs are not those of all.
+    /// Every recovery time in whole milliseconds, because percentiles cannot be combined across runs.
     pub recoveries_ms: BTreeMap<&'static str, Vec<u64>>,
-    /// How long the syncs of all journals took: a long one makes a recovery longer.
+    /// Sync durations of all journals. A long sync lengthens a recovery.
     pub syncs: Vec<SyncsUpto>,
-    /// Of the unknown: their client died.
+    /// Sends whose outcome is unknown because their client restarted.
     pub gone: u64,
-    /// Sends that were durable within 2 s, of all that were not refused and whose client waited.
+    /// Share of sends that were durable within 2 s, excluding refused and abandoned ones.
     pub durable_within_2s: f64,
 }
 
 /// Percentiles in milliseconds.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct RecoveryMs {
-    /// How many.
+    /// Number of recoveries.
     pub count: u64,
-    /// Half are below.
+    /// The median.
     pub p50: f64,
-    /// 99 % are below.
+    /// The 99th percentile.
     pub p99: f64,
-    /// The longest.
+    /// The maximum.
     pub max: f64,
 }
 
@@ -96,7 +96,7 @@ impl RecoveryMs {
 }
 
 impl Figures {
-    /// Of what was found in a history.
+    /// Computes the results from a history and its report.
     pub fn of(args: &Args, seed: u64, history: &History, report: Report, syncs: Vec<SyncsUpto>) -> Figures {
         let (mut faults, mut led_by_fault) = (BTreeMap::<_, u64>::new(), BTreeMap::<_, u64>::new());
         for fault in &history.faults {
@@ -139,7 +139,7 @@ impl Figures {
         }
     }
 
-    /// On stdout.
+    /// Prints the results to stdout.
     pub fn print(&self, format: Format) -> Outcome {
         match format {
             Format::Json => println!("{}", serde_json::to_string(self)?),

@@ -1,12 +1,12 @@
-//! What a checker found: which promise was broken, by what.
+//! Checker findings: which guarantee was violated, and how.
 
 use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
 
 use super::history::Replica;
 
-/// Findings of one point that are kept with their words; more are counted.
+/// Number of findings kept in full per check. The rest are only counted.
 const KEPT_MAX: usize = 10;
-/// Points of the checker.
+/// Names of the checks.
 pub const POINTS: [&str; 14] = [
     "agreement",
     "uniqueness",
@@ -24,12 +24,12 @@ pub const POINTS: [&str; 14] = [
     "frame-order",
 ];
 
-/// Who was told something.
+/// An observer of records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reader {
     /// The user.
     pub user: UserId,
-    /// Of a final read; `None`: the user's client, as things came.
+    /// The replica of a final read, or `None` for the user's live client.
     pub replica: Option<Replica>,
 }
 
@@ -42,7 +42,7 @@ impl std::fmt::Display for Reader {
     }
 }
 
-/// One broken promise.
+/// One violated guarantee.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs)] // Each says itself what its fields are.
 pub enum Finding {
@@ -88,21 +88,21 @@ pub enum Finding {
     PushedBackwards { conversation: ConversationId, user: UserId, replica: Replica, before: SeqId, after: SeqId },
 }
 
-/// What is wrong with a message that should not be there.
+/// Why a message is a phantom.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Why {
-    /// By nobody.
+    /// Nobody sent it.
     #[error("nobody sent there")]
     NeverSent,
-    /// Told to its sender.
+    /// Its sender received a refusal.
     #[error("was refused")]
     Refused,
-    /// Told to somebody.
+    /// It was seen before it was sent.
     #[error("was sent only later")]
     SentLater,
 }
 
-/// A message's id, printed as everywhere else.
+/// A message id, displayed as a UUID.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Id(pub ClientMsgId);
 
@@ -119,7 +119,7 @@ impl std::fmt::Debug for Id {
 }
 
 impl Finding {
-    /// Which of [`POINTS`] it breaks, from 0.
+    /// Returns the index in [`POINTS`] of the violated check.
     pub fn point(&self) -> usize {
         match self {
             Finding::TwoMessages { .. } => 0,
@@ -140,7 +140,7 @@ impl Finding {
     }
 }
 
-/// All findings, counted; the first of each point with their words.
+/// Counts all findings, and keeps the first few of each check.
 #[derive(Clone, Debug, Default)]
 pub struct Findings {
     counts: [u64; POINTS.len()],
@@ -148,7 +148,7 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// Adds one.
+    /// Adds a finding.
     pub fn add(&mut self, finding: Finding) {
         let point = finding.point();
         self.counts[point] += 1;
@@ -157,17 +157,17 @@ impl Findings {
         }
     }
 
-    /// How many.
+    /// Returns the total count.
     pub fn total(&self) -> u64 {
         self.counts.iter().sum()
     }
 
-    /// How many of each point that has any.
+    /// Returns the count of each check that has findings.
     pub fn by_point(&self) -> impl Iterator<Item = (&'static str, u64)> {
         POINTS.into_iter().zip(self.counts).filter(|&(_, count)| count > 0)
     }
 
-    /// Those that are kept.
+    /// Returns the findings that were kept.
     pub fn kept(&self) -> &[Finding] {
         &self.kept
     }

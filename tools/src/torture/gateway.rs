@@ -16,19 +16,19 @@ pub struct Gateway {
     home: Home,
     /// The binary of its next start; `None`: this one.
     pub binary: Option<PathBuf>,
-    /// It is started with these besides.
+    /// Extra arguments.
     arguments: Vec<String>,
-    /// `None`: killed.
+    /// `None` while it is down.
     child: Option<ChildNode>,
 }
 
 impl Gateway {
-    /// One that was not started yet.
+    /// Creates the gateway without starting it.
     pub fn new((of, home): (GatewayChild, Home), binary: Option<PathBuf>, arguments: &[String]) -> Gateway {
         Gateway { of, home, binary, arguments: arguments.to_vec(), child: None }
     }
 
-    /// Where it takes clients.
+    /// Returns its client address.
     pub fn listen(&self) -> SocketAddr {
         self.home.listen
     }
@@ -76,7 +76,7 @@ impl Gateway {
         self.child = None;
     }
 
-    /// Fails if it ended though nobody killed it.
+    /// Fails if it exited without being killed.
     pub fn runs(&mut self) -> anyhow::Result<()> {
         self.child.as_mut().map_or(Ok(()), ChildNode::runs)
     }

@@ -1,9 +1,11 @@
-//! What every client of a run did and was told, as one list of events (docs/torture.md draws its lines).
+//! The history of a run: everything that its clients did and observed, as one list of events. docs/torture.md describes
+//! the output format.
 //!
-//! What always holds: the list is in the order in which things were noted, and times never fall in it; an `invoke` is noted before
-//! the request leaves, everything else after the answer is there. So what is read off the times is never more than what was so.
+//! Invariants: events are in recording order, and their times never decrease. An `invoke` is recorded before the
+//! request is sent, and everything else after the response arrives. Any order inferred from the times therefore really
+//! held.
 //!
-//! An event takes [`EVENT_BYTES`]; a run of N events holds N of them, and never more than [`EVENTS_MAX`].
+//! Each event takes [`EVENT_BYTES`] of memory, and a run holds at most [`EVENTS_MAX`].
 
 use std::io::Write;
 
@@ -12,59 +14,59 @@ use serde::Serialize;
 
 use super::fault::FaultKind;
 
-/// Most events of a run: 2 GiB of them. A run that comes here ends its load early and says so.
+/// Maximum events per run, about 2 GiB. A run that exceeds this fails with an error.
 pub const EVENTS_MAX: usize = 24_000_000;
-/// Of one event in memory; a change of members adds its users.
+/// Memory per event. A membership change also stores its users.
 pub const EVENT_BYTES: usize = 96;
 
 const _: () = assert!(std::mem::size_of::<Event>() <= EVENT_BYTES);
 
-/// A node, as the histories name it: 1, 2, 3, ...; 0 for all of them. Gateways of their own are numbered on.
+/// A node number: 1, 2, 3, ..., or 0 for all nodes. Standalone gateways are numbered after the nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(transparent)]
 pub struct Replica(pub u16);
 
 impl Replica {
-    /// Hit by a fault of all nodes.
+    /// The target of a fault that hits all nodes.
     pub const ALL: Replica = Replica(0);
 
-    /// For people.
+    /// Returns a name for display.
     pub fn name(self) -> String {
         if self == Replica::ALL { "all nodes".to_owned() } else { format!("node {}", self.0) }
     }
 }
 
-/// One thing that a client did or was told.
+/// One thing that a client did or observed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// Since the run began.
+    /// Time since the run began.
     pub t_ns: u64,
-    /// Whose client.
+    /// The client's user.
     pub user: UserId,
-    /// Where.
+    /// The conversation.
     pub conversation: ConversationId,
-    /// Of which message, or change of members; 0 for a read.
+    /// Id of the message or membership change; 0 for a read.
     pub client_msg_id: ClientMsgId,
-    /// Its place; 0: not told. Of a read: the newest record it told of.
+    /// Its seq_id, or 0 if unknown. For a read, the head that it returned.
     pub seq_id: SeqId,
-    /// What happened.
+    /// The kind of event.
     pub op: Op,
 }
 
-/// What happened.
+/// Kinds of event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
-    /// A message or a change is about to be sent for the first time. Of one user, conversation and pipeline, messages keep the order
-    /// of these events; pipeline 0 promises none.
+    /// A message or change is about to be sent for the first time. Messages of one user, conversation and pipeline are
+    /// stored in the order of these events. Pipeline 0 has no order guarantee.
     Invoke {
-        /// Which pipeline of its user.
+        /// The user's pipeline number.
         pipeline: u32,
     },
     /// It is durable.
     Ack,
     /// It is not in the log and will not be.
     Refuse,
-    /// Its client died before it heard of it, and nobody asks again.
+    /// Its client restarted before learning the outcome, and nobody retries it.
     Gone,
     /// A record arrived in a `deliver` frame.
     Push {
@@ -73,56 +75,56 @@ pub enum Op {
         /// The node or gateway at its other end.
         replica: Replica,
     },
-    /// The client library handed a record on.
+    /// The client library delivered a record.
     Deliver(Told),
-    /// A record in what a replica told a member after everything had been healed.
+    /// A replica returned a record to a member in the final read-back, after all faults were healed.
     Final(Replica, Told),
-    /// A replica told how far the conversation goes for this user.
+    /// A replica returned the conversation's head for this user.
     Read {
-        /// Asked then.
+        /// When the request was sent.
         since_ns: u64,
-        /// Who answered.
+        /// The replica that answered.
         replica: Replica,
     },
-    /// A replica told in the end how many messages of others a member has not read. Its place: the newest record counted.
+    /// A replica returned a member's final unread count. The event's seq_id is the newest record counted.
     Unread {
-        /// Who told.
+        /// The replica that answered.
         replica: Replica,
         /// The last record that was read.
         above: SeqId,
-        /// So many.
+        /// The number of unread messages.
         messages: u64,
     },
 }
 
-/// The change of members that a record tells of, if it is one.
+/// The membership change in a record, if any.
 pub type Told = Option<Box<Change>>;
 
-/// Who came and who went by a record.
+/// The users who joined and left with a record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Change {
     /// Members from this record on.
     pub joined: Vec<UserId>,
-    /// For whom this is the last record.
+    /// Users for whom this is the last record.
     pub left: Vec<UserId>,
 }
 
-/// A fault that was made.
+/// An injected fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// What.
+    /// Its kind.
     pub kind: FaultKind,
-    /// To whom.
+    /// Its target.
     pub replica: Replica,
-    /// From here on.
+    /// When it took effect.
     pub from_ns: u64,
-    /// Until the node was itself again; `None`: never.
+    /// When the node had recovered, or `None` if it never did.
     pub healed_ns: Option<u64>,
-    /// What it led.
+    /// The shards that the node led.
     pub shards: Vec<u16>,
 }
 
-/// All of a run.
+/// The complete record of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     /// In order.
@@ -138,7 +140,7 @@ pub struct History {
 impl History {
     /// The shard of a conversation.
     pub fn shard_of(&self, conversation: ConversationId) -> u16 {
-        // The even table of a new cluster: shard s has the buckets from s * 65536 / shards on.
+        // A new cluster divides buckets evenly: shard s starts at bucket s * 65536 / shards.
         let shards = u64::from(self.shards.max(1));
         let bucket = u64::from(conversation.bucket().0);
         (((bucket + 1) * shards - 1) >> 16) as u16
@@ -158,7 +160,7 @@ impl History {
     }
 }
 
-/// An event as it is written.
+/// The JSON form of an event.
 #[derive(Serialize)]
 struct Line<'a> {
     t_ns: u64,
@@ -235,7 +237,7 @@ impl Serialize for Written<'_> {
     }
 }
 
-/// A fault as it is written.
+/// The JSON form of a fault.
 #[derive(Serialize)]
 struct FaultLine<'a> {
     t_ns: u64,

@@ -1,4 +1,4 @@
-//! Carries out a plan of faults.
+//! Executes a fault plan.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use super::plan::{BREATH, Injection};
 use super::recorder::Recorder;
 use crate::bench::child::{LOOK_INTERVAL, START_TIMEOUT};
 
-/// Makes every fault at its time, or [`BREATH`] after the one before was healed, if that is later; returns when all are healed. What would not
-/// be over at the `end` is left out.
+/// Injects each fault at its planned time, or [`BREATH`] after the previous one was healed if that is later. Returns
+/// when all are healed. Faults that would not be over by `end` are skipped.
 pub async fn inject(
     plan: Vec<Injection>,
     end: Duration,
@@ -73,7 +73,7 @@ async fn make(
 ) -> anyhow::Result<()> {
     let Injection { replica, kind, lasts, cuts, .. } = injection;
     if kind == FaultKind::SyncLies {
-        // Nobody notices before the power is cut: there the fault begins.
+        // The lies go unnoticed until the power is cut, so that is when the fault begins.
         on(cluster, move |cluster| cluster.lie(replica)).await?;
         sleep(lasts).await;
     }
@@ -83,7 +83,7 @@ async fn make(
     };
     let shards = on(cluster, look).await?;
     recorder.disturb();
-    // What is sent and acknowledged before it holds would count as a recovery.
+    // Take the time once the fault is in effect: an earlier send and ack would count as a recovery.
     let mut holds = on(cluster, move |cluster| cluster.hit(replica, kind)).await?;
     recorder.fault_holds();
     match kind {
@@ -118,7 +118,7 @@ async fn restart(replica: Replica, kind: FaultKind, cluster: &Arc<Mutex<Cluster>
     }
 }
 
-/// Cuts one after the other; gives the moment from which the first one holds.
+/// Applies the cuts in sequence. Returns when the first one took effect.
 async fn part(
     replica: Replica,
     cuts: Vec<(Cut, Duration)>,

@@ -1,7 +1,9 @@
-//! `skein torture`: real processes under faults, real clients, and a checker over everything they were told.
+//! `skein torture`: runs real clients against real processes under injected faults, and checks everything the clients
+//! observed.
 //!
-//! Pure: the plan of faults ([`plan`]), the history ([`history`]), the checker ([`check`]). The rest starts nodes ([`cluster`]), drives load
-//! ([`device`]), makes the faults ([`inject`]), reads everything back ([`read_back`]) and prints ([`figures`]).
+//! The fault plan ([`plan`]), the history ([`history`]) and the checker ([`check`]) are pure. The other modules start
+//! nodes ([`cluster`]), drive load ([`device`]), inject faults ([`inject`]), read everything back ([`read_back`]) and
+//! print results ([`figures`]).
 
 mod act;
 mod check;
@@ -56,13 +58,15 @@ use plan::{Injection, Wishes};
     It starts nodes of its own in a temporary directory. A seed gives the plan of faults and each client's choices; what the machine\n\
     makes of their timing is its own. Exit code 0: nothing was found; 5: a promise was broken; others: it could not be tried.")]
 pub struct Args {
-    /// Nodes to start
+    /// Number of nodes to start
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
-    /// Gateways of their own before the nodes, which take part of the clients
+    /// Number of standalone gateways, which serve some of the clients
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=9))]
     gateways: u16,
-    /// Faults to make, one in force or beginning in any 5 s; none: the load alone
+    /// Faults to inject, or none for the load alone
+    ///
+    /// A fault is in effect or begins in every 5 s period.
     #[arg(long, value_name = "KINDS", value_delimiter = ',', default_value = "kill,pause")]
     faults: Vec<FaultName>,
     /// Let faults of different processes overlap, so that a majority is lost at times
@@ -83,13 +87,13 @@ pub struct Args {
     /// Clients send one message at a time, not bursts, so the same rate takes more requests
     #[arg(long)]
     single_messages: bool,
-    /// How long the load lasts
+    /// Duration of the load
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = humantime::parse_duration)]
     duration: Duration,
-    /// Of the plan and of each client's choices [default: by chance, printed]
+    /// Seed for the fault plan and the clients' actions [default: random, and printed]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Write every event as a JSON line (docs/torture.md)
+    /// Write every event to this file as JSON lines (see docs/torture.md)
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
     /// Shortest pause or partition
@@ -98,25 +102,25 @@ pub struct Args {
     /// Longest pause or partition, at most 30 s
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = humantime::parse_duration)]
     pause_max: Duration,
-    /// What connects several nodes [default: namespaces, where they can be made]
+    /// Network between the nodes [default: namespaces if available]
     #[arg(long, value_name = "KIND")]
     network: Option<network::Kind>,
-    /// People, each with one client
+    /// Number of users, each with one client
     #[arg(long, value_name = "N", default_value_t = 12, value_parser = clap::value_parser!(u32).range(3..=1000))]
     users: u32,
-    /// Groups; there are as many 1:1s as people besides
+    /// Number of groups; there are also as many 1:1s as users
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     groups: u32,
-    /// Messages a second, in all
+    /// Total messages per second
     #[arg(long, value_name = "N", default_value_t = 400, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rate: u32,
-    /// Plant a bug that has to be found
+    /// Inject a bug that the checker must find
     #[cfg(feature = "plants")]
     #[arg(long, value_name = "NAME")]
     plant: Option<logstore::plants::Plant>,
 }
 
-/// A fault as it is asked for.
+/// A fault name on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum FaultName {
     None,
@@ -182,7 +186,7 @@ impl Args {
         self.overlap || self.schedule.is_some()
     }
 
-    /// What every node and gateway is given besides.
+    /// Returns the extra arguments for every node and gateway.
     fn server_arguments(&self) -> Vec<String> {
         #[cfg(feature = "plants")]
         if let Some(plant) = self.plant {
@@ -192,7 +196,7 @@ impl Args {
     }
 }
 
-/// Runs it.
+/// Runs the command.
 pub fn run(args: Args, globals: &Globals) -> Outcome {
     if args.nodes.is_multiple_of(2) {
         let nodes = args.nodes;
@@ -211,9 +215,9 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let recorder = Arc::new(recorder::Recorder::new(cluster::SHARDS));
     let ran = runtime.block_on(run::run(&args, globals, seed, plan, &recorder));
-    // Whatever still waits for a node that is no more.
+    // Cancel tasks that still wait for a node that no longer exists.
     runtime.shutdown_timeout(Duration::from_secs(1));
-    // Also of a run that did not get to its end: that one is wanted most.
+    // Write the history even if the run failed, which is when it is most useful.
     let history = recorder.take();
     if let Some(path) = &args.history {
         write(path, &history)?;

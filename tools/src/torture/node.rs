@@ -1,4 +1,4 @@
-//! One node that is tortured: a real process, its data, and what can be done to it alone.
+//! One node under test: its process, its data and the faults that affect only it.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -16,12 +16,12 @@ use crate::bench::child::{ChildNode, Setting, get, last_words};
 use crate::bench::nodes::ClusterChild;
 use crate::bench::page::Page;
 
-/// Sealed every two seconds: starts begin from segments, and kills fall into their making.
+/// Seal every two seconds, so that restarts load segments and kills interrupt sealing.
 const SETTINGS: &[Setting] = &[("sequencer.seal_age", "2s"), ("journal.file_bytes", "4MiB")];
-/// A node whose disk fails ends with the next thing it is told.
+/// Timeout for a node with a failing disk to exit, which it does on its next write.
 const ENDS_WITHIN: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_millis(5);
-/// What a node advises that refuses its files: some are damaged, or they are not of one time.
+/// Phrases in the error of a node that refuses its files because they are corrupt or from different points in time.
 const REFUSES_DAMAGE: [&str; 2] = ["--read-around-damage", "from the same copy"];
 
 /// A node. Dropping it kills it.
@@ -30,22 +30,22 @@ pub struct Node {
     home: Home,
     /// The binary of its next start; `None`: this one.
     pub binary: Option<PathBuf>,
-    /// It is started with these besides.
+    /// Extra arguments.
     arguments: Vec<String>,
-    /// `None`: killed.
+    /// `None` while it is down.
     child: Option<ChildNode>,
     /// Its process is stopped: a request to it would block.
     is_paused: bool,
-    /// Has its disk lie.
+    /// The strace process that fakes its syncs.
     liar: Option<Child>,
-    /// What its process had counted when it was looked at last.
+    /// Its metrics at the last scrape.
     seen: Page,
-    /// Its own, if its power is to be cut. Goes after the process.
+    /// Its own disk, if power faults are used. Dropped after the process.
     pub disk: Option<Disk>,
 }
 
 impl Node {
-    /// One that was not started yet.
+    /// Creates the node without starting it.
     pub fn new((of, home): (ClusterChild, Home), binary: Option<PathBuf>, arguments: &[String]) -> Node {
         Node {
             of,
@@ -60,7 +60,7 @@ impl Node {
         }
     }
 
-    /// Where it takes clients.
+    /// Returns its client address.
     pub fn listen(&self) -> SocketAddr {
         self.home.listen
     }
@@ -80,7 +80,7 @@ impl Node {
         self.child = None;
     }
 
-    /// Fails if it ended though nobody killed it.
+    /// Fails if it exited without being killed.
     pub fn runs(&mut self) -> anyhow::Result<()> {
         self.child.as_mut().map_or(Ok(()), ChildNode::runs)
     }
@@ -93,7 +93,7 @@ impl Node {
         Ok(())
     }
 
-    /// Adds what it has counted since the last look; nothing if it does not answer.
+    /// Adds the growth of its metrics since the last scrape. Does nothing if it does not answer.
     pub fn count(&mut self, counted: &mut Page) {
         if !self.is_paused
             && let Ok(page) = self.home.inside(|| Page::ask(self.of.http))
@@ -103,13 +103,13 @@ impl Node {
         }
     }
 
-    /// What nobody synced is gone.
+    /// Kills the node and discards its unsynced data.
     pub fn cut_power(&mut self) -> anyhow::Result<()> {
         self.child = None;
         self.disk.as_ref().context("the node has no disk of its own")?.cut_power()
     }
 
-    /// Every sync fails from now on; returns when the node has ended because of it.
+    /// Makes every sync fail, and waits for the node to exit as a result.
     pub fn fail_to_sync(&mut self) -> anyhow::Result<()> {
         let mut strace = self.strace("inject=fdatasync:error=EIO")?;
         let child = self.child.as_mut().context("the node does not run")?;
@@ -120,7 +120,7 @@ impl Node {
                 ended => break ended,
             }
         };
-        // It ends with who it looks at.
+        // strace normally exits with the traced process.
         let _ = (strace.kill(), strace.wait());
         if ended.and_then(|status| status.code()) != Some(EXIT_DISK_FAILED) {
             bail!("a sync failed, and the node did not end with {EXIT_DISK_FAILED}: {ended:?}");
@@ -135,7 +135,7 @@ impl Node {
         Ok(())
     }
 
-    /// Cuts the power of a disk that lies. Fails if nobody was lied to.
+    /// Cuts the power of a disk with faked syncs. Fails if no sync was actually faked.
     pub fn end_lies(&mut self) -> anyhow::Result<()> {
         self.cut_power()?;
         let mut liar = self.liar.take().context("the disk does not lie")?;
@@ -146,7 +146,7 @@ impl Node {
         Ok(())
     }
 
-    /// Puts strace between the node and its disk; it ends with the node.
+    /// Attaches strace to inject faults into the node's syncs. It exits with the node.
     fn strace(&self, inject: &str) -> anyhow::Result<Child> {
         let pid = self.process()?.pid().to_string();
         let mut command = Command::new("strace");
@@ -154,12 +154,13 @@ impl Node {
         command.arg("-o").arg(self.traced()).spawn().context("cannot run strace")
     }
 
-    /// What strace saw.
+    /// Returns the path of strace's output.
     fn traced(&self) -> PathBuf {
         self.of.data_dir.with_extension("strace")
     }
 
-    /// Starts it on what is left after lies; returns when it is ready. If it refuses that, it begins without: the others have all of it.
+    /// Restarts the node after faked syncs and waits until it is ready. If it refuses its data, wipes it and restarts,
+    /// since the other nodes have everything.
     pub fn start_after_lies(&mut self) -> anyhow::Result<()> {
         self.start_again(FaultKind::SyncLies)?;
         match self.wait_until_ready() {
@@ -176,7 +177,7 @@ impl Node {
         self.wait_until_ready()
     }
 
-    /// Whether it ended because of what is in its data directory, and said so.
+    /// Whether it exited with an error about its data directory.
     fn has_refused_damage(&mut self) -> anyhow::Result<bool> {
         let ended = self.child.as_mut().map(ChildNode::ended).transpose()?.flatten();
         let words = last_words(&self.of.data_dir);
@@ -192,13 +193,14 @@ impl Node {
         self.spawn()
     }
 
-    /// Returns when it takes clients. It does so only with all that it ever acknowledged: before that the next fault would be a second one.
+    /// Waits until it accepts clients. It does so only once it has all it ever acknowledged; a fault before then would
+    /// be a double fault.
     pub fn wait_until_ready(&mut self) -> anyhow::Result<()> {
         let Some(child) = &mut self.child else { return Ok(()) };
         self.home.inside(|| child.wait_until_ready())
     }
 
-    /// The shards it says that it leads.
+    /// Returns the shards that it reports leading.
     pub fn leads(&self) -> anyhow::Result<Vec<u16>> {
         let status: serde_json::Value = serde_json::from_str(&self.home.inside(|| get(self.of.http, "/status"))?.body)?;
         let shards = status["shards"].as_array().context("shards")?.iter();
@@ -218,7 +220,7 @@ impl Node {
         self.signal(Signal::CONT)
     }
 
-    /// Does not wait for what comes of it.
+    /// Sends a signal without waiting for its effect.
     pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
         Ok(self.process()?.signal(signal)?)
     }

@@ -1,6 +1,7 @@
-//! A partition: what is cut of a node's network, and when. A function of chance and of whose turn it is.
+//! Plans a partition: which of a node's links are cut, and when. A pure function of the random generator and the
+//! partition's number.
 //!
-//! What always holds: the cuts of a partition follow each other without a gap, and last as long as it does.
+//! Invariant: a partition's cuts are contiguous, and together last as long as the partition.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,26 +11,26 @@ use rand::rngs::SmallRng;
 use super::network::Way;
 use super::plan::between;
 
-/// A network that flaps is cut for as long as this at least, and whole for as long.
+/// Minimum duration of each cut or restored phase of a flapping network.
 const FLAP_MIN: Duration = Duration::from_millis(200);
-/// And at most.
+/// Maximum duration of each phase.
 const FLAP_MAX: Duration = Duration::from_secs(1);
 
-/// What is cut between a node and all others.
+/// The traffic that is cut between a node and all others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
     /// Both directions.
     Both,
-    /// It is not heard.
+    /// Outbound traffic only.
     Out,
-    /// It does not hear.
+    /// Inbound traffic only.
     In,
-    /// Whole again.
+    /// Fully connected.
     Nothing,
 }
 
 impl Cut {
-    /// The ways that this cuts around one of so many nodes.
+    /// Returns the links that this cuts for `node` in a cluster of `nodes`.
     pub fn ways(self, node: u16, nodes: u16) -> BTreeSet<Way> {
         let others = || (1..=nodes).filter(move |other| *other != node);
         let out = others().filter(|_| matches!(self, Cut::Both | Cut::Out)).map(|other| (node, other));
@@ -38,7 +39,8 @@ impl Cut {
     }
 }
 
-/// What a partition cuts, each for how long. In turn: both directions, each of them alone, and both again and again.
+/// Returns a partition's cuts and their durations. Successive partitions cycle through both directions, outbound,
+/// inbound and flapping.
 pub fn cuts(chance: &mut SmallRng, turn: usize, lasts: Duration) -> Vec<(Cut, Duration)> {
     match turn % 4 {
         0 => vec![(Cut::Both, lasts)],
@@ -59,7 +61,7 @@ fn flaps(chance: &mut SmallRng, lasts: Duration) -> Vec<(Cut, Duration)> {
     cuts
 }
 
-/// In a word, for people; nothing if nothing is cut.
+/// Describes the cuts for display. Empty if there are none.
 pub fn name(cuts: &[(Cut, Duration)]) -> &'static str {
     match cuts {
         [] => "",

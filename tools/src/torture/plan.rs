@@ -14,37 +14,39 @@ use super::fault::FaultKind;
 use super::history::Replica;
 use super::partition::{self, Cut, cuts};
 
-/// Longest time from one fault to the next, but for the longest faults.
+/// Maximum time between the starts of two faults, unless the first lasts too long for that.
 pub const GAP_MAX: Duration = Duration::from_secs(5);
-/// Longest pause or partition: whoever was away for longer was away.
+/// Maximum duration of a pause or partition. A longer one is simply an outage.
 pub const LASTS_MAX: Duration = Duration::from_secs(30);
-/// Without faults between two: a node that is stopped again 0.1 s after it was woken has no time to show that it recovers.
+/// Minimum fault-free time between faults. A node that is paused again 0.1 s after resuming cannot show that it
+/// recovers.
 pub const BREATH: Duration = Duration::from_secs(1);
-/// Shortest, unless all faults are brief: then it is the longest, so that there are many.
+/// Minimum time between the starts of two faults. If all faults are brief it is the maximum instead, so that there are
+/// many.
 const GAP_MIN: Duration = Duration::from_secs(2);
 /// Shortest time from one fault to the next when they overlap; the longest is [`GAP_MIN`].
 const OVERLAP_GAP_MIN: Duration = Duration::from_millis(200);
 /// Load without faults at the beginning and at the end.
 pub const CALM: Duration = Duration::from_secs(2);
-/// Longest time a killed node stays away.
+/// Maximum downtime of a killed node.
 const DOWN_MAX: Duration = Duration::from_millis(500);
-/// Shortest time for which a disk lies, so that there is something to lose.
+/// Minimum duration of faked syncs, so that there is data to lose.
 const LIES_MIN: Duration = Duration::from_secs(1);
-/// Longest: files are begun, sealed and recycled meanwhile.
+/// Maximum duration of faked syncs; long enough for files to be created, sealed and recycled.
 const LIES_MAX: Duration = Duration::from_secs(5);
 
-/// What is asked of a plan.
+/// Parameters of a plan.
 #[derive(Clone, Debug)]
 pub struct Wishes {
     /// Equal seeds, equal plans.
     pub seed: u64,
-    /// Of the load.
+    /// Duration of the load.
     pub duration: Duration,
     /// How many nodes there are.
     pub nodes: u16,
-    /// How many gateways of their own.
+    /// Number of standalone gateways.
     pub gateways: u16,
-    /// What may be done.
+    /// The kinds of fault to use.
     pub kinds: Vec<FaultKind>,
     /// Shortest pause or partition.
     pub lasts_min: Duration,
@@ -54,18 +56,18 @@ pub struct Wishes {
     pub overlap: bool,
 }
 
-/// One fault to make.
+/// One planned fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Injection {
-    /// Since the load began.
+    /// Start time, relative to the start of the load.
     pub at: Duration,
-    /// To whom; of a fault that hits all, nobody in particular.
+    /// Its target, or replica 0 for all nodes.
     pub replica: Replica,
-    /// What.
+    /// Its kind.
     pub kind: FaultKind,
-    /// Until it is healed; of a kill, until the node is started again; of lies, until the power is cut.
+    /// Time until it is healed: for a kill, until the restart; for faked syncs, until the power cut.
     pub lasts: Duration,
-    /// Of a partition: what is cut meanwhile, each for how long.
+    /// For a partition, its cuts and their durations.
     pub cuts: Vec<(Cut, Duration)>,
 }
 
@@ -77,15 +79,15 @@ impl std::fmt::Display for Injection {
     }
 }
 
-/// Why there is no plan.
+/// The reason no plan is possible.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoPlan {
-    /// The fault means nothing with so few.
+    /// The fault needs more nodes.
     #[error("{} needs {} nodes, and there are {nodes}", .kind.name(), .kind.nodes_min())]
     NeedsNodes {
-        /// Which fault.
+        /// The fault.
         kind: FaultKind,
-        /// How many there are.
+        /// The actual number of nodes.
         nodes: u16,
     },
     /// There is no gateway to hit.
@@ -94,15 +96,15 @@ pub enum NoPlan {
     /// The fault is only made while no other is in force.
     #[error("{} cannot overlap other faults: --overlap takes kill, pause, partition, kill-gateway and pause-gateway", .0.name())]
     CannotOverlap(FaultKind),
-    /// The two ends leave no time between them.
+    /// The run leaves no time between its fault-free start and end.
     #[error("no fault fits into {} s: at least {} s are needed", .duration.as_secs_f64(), .needed.as_secs())]
     TooShort {
-        /// Of the load.
+        /// Duration of the load.
         duration: Duration,
-        /// So that any fault fits.
+        /// The duration in which any fault fits.
         needed: Duration,
     },
-    /// Pauses the wrong way round, or longer than faults may be apart.
+    /// The minimum pause exceeds the maximum, or the maximum exceeds the limit.
     #[error("faults last from {} to {} s: the second is the longer, and at most {} s", .min.as_secs_f64(), .max.as_secs_f64(), LASTS_MAX.as_secs())]
     BadLength {
         /// Shortest.
@@ -187,7 +189,7 @@ fn next(chance: &mut SmallRng, wishes: &Wishes, at: Duration, kind: FaultKind) -
     Injection { at, replica, kind, lasts, cuts: Vec::new() }
 }
 
-/// In whole milliseconds, both ends included.
+/// Draws a random duration in whole milliseconds, with both bounds inclusive.
 pub fn between(chance: &mut SmallRng, low: Duration, high: Duration) -> Duration {
     Duration::from_millis(chance.random_range(low.as_millis() as u64..=high.as_millis() as u64))
 }

@@ -1,4 +1,4 @@
-//! Reads everything back from every replica, as each person who may.
+//! Reads every conversation back from every replica, as each user who may have been a member.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use super::stage::{Person, Place, Stage, change_of};
 /// Records in a page.
 const PAGE: u32 = 500;
 
-/// The newest record each person was told of in each conversation, over all replicas.
+/// The newest record that any replica returned, by user and conversation.
 pub type Heads = HashMap<(UserId, ConversationId), SeqId>;
 
-/// Notes a `final` for every record and what each person has not read, and gives the heads.
+/// Records a `final` event for every record, and each user's unread counts. Returns the heads.
 pub async fn read_back(stage: &Stage, recorder: &Arc<Recorder>) -> anyhow::Result<Heads> {
     let mut heads = Heads::new();
     for (at, &listen) in stage.listen.iter().enumerate() {
@@ -32,7 +32,7 @@ pub async fn read_back(stage: &Stage, recorder: &Arc<Recorder>) -> anyhow::Resul
                 let known = heads.entry((person.user, place.conversation)).or_default();
                 *known = head.max(*known);
             }
-            // After history, for which a replica waits until it has what the leader has.
+            // Do this after reading history, which makes the replica catch up with the leader.
             reader.count_unread(&places).await?;
         }
     }
@@ -46,7 +46,7 @@ async fn connect(listen: SocketAddr, person: &Person) -> Result<Connection, Erro
     Ok(connection)
 }
 
-/// One person at one replica.
+/// One user at one replica.
 struct Reader<'a> {
     connection: &'a Connection,
     user: UserId,
@@ -55,7 +55,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// The last record; 0: there is nothing to see.
+    /// Reads a whole conversation. Returns the last seq_id, or 0 if nothing is visible.
     async fn read(&self, place: &Place) -> anyhow::Result<SeqId> {
         let conversation = place.conversation;
         let (mut from, mut last) = (SeqId(1), SeqId(0));
@@ -63,7 +63,7 @@ impl Reader<'_> {
             let query = HistoryQuery { conversation, from, to: SeqId(0), limit: PAGE, newest_first: false };
             let page = match self.connection.history(query).await {
                 Ok(page) => page,
-                // Who never was a member sees nothing; whether that is right the log says.
+                // A user who was never a member sees nothing. The checker verifies that against the log.
                 Err(Error::Refused(refusal)) if refusal.number < 400 => return Ok(last),
                 Err(error) => return Err(error.into()),
             };
@@ -80,7 +80,7 @@ impl Reader<'_> {
         }
     }
 
-    /// What the list of conversations says that the person has not read.
+    /// Records the unread counts from the user's conversation list.
     async fn count_unread(&self, places: &[Place]) -> anyhow::Result<()> {
         let mut after = Bytes::new();
         loop {

@@ -1,4 +1,4 @@
-//! Where all clients write down what happens to them.
+//! Records the events of all clients in one history.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use super::history::{EVENTS_MAX, Event, Fault, History, Op};
 
-/// Shared by all that take part.
+/// The recorder, shared by all participants.
 pub struct Recorder {
     began: Instant,
     history: Mutex<History>,
@@ -21,7 +21,7 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// Time begins now.
+    /// Creates a recorder whose clock starts now.
     pub fn new(shards: u16) -> Recorder {
         Recorder {
             began: Instant::now(),
@@ -34,21 +34,21 @@ impl Recorder {
         }
     }
 
-    /// Since the run began.
+    /// Returns the time since the run began.
     pub fn now_ns(&self) -> u64 {
         self.ns_at(Instant::now())
     }
 
-    /// What [`Recorder::now_ns`] was at that moment.
+    /// Returns the value of [`Recorder::now_ns`] at `moment`.
     pub fn ns_at(&self, moment: Instant) -> u64 {
         moment.saturating_duration_since(self.began).as_nanos() as u64
     }
 
-    /// Notes an event now.
+    /// Records an event at the current time.
     pub fn note(&self, user: UserId, conversation: ConversationId, id: ClientMsgId, seq_id: SeqId, op: Op) {
         let mut history = self.history.lock();
         if history.events.len() >= EVENTS_MAX {
-            // Whatever comes now would be judged without what is missing.
+            // Mark the history as incomplete: it could not be checked with events missing.
             return self.is_full.store(true, Ordering::Relaxed);
         }
         let t_ns = self.now_ns();
@@ -72,12 +72,12 @@ impl Recorder {
         self.connections.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// A fault holds from now on: witnesses are called.
+    /// Notifies the probe clients that a fault is now in effect.
     pub fn fault_holds(&self) {
         self.faults.send_replace(());
     }
 
-    /// For a witness.
+    /// Subscribes a probe client to fault notifications.
     pub fn faults(&self) -> watch::Receiver<()> {
         self.faults.subscribe()
     }
@@ -93,28 +93,28 @@ impl Recorder {
         faults.insert(faults.partition_point(|other| other.from_ns <= fault.from_ns), fault);
     }
 
-    /// The load ends now.
+    /// Records the end of the load.
     pub fn end_load(&self) {
         self.history.lock().end_ns = self.now_ns();
     }
 
-    /// A fault begins or ends: whatever is on its way may travel twice.
+    /// Counts the start or end of a fault, after which messages in flight may be sent twice.
     pub fn disturb(&self) {
         self.disturbances.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// How often. A refusal is final only if this was the same when the message was sent: else an earlier attempt of it may still be
-    /// on its way.
+    /// Returns the disturbance count. A refusal is final only if this is unchanged since the send; otherwise an earlier
+    /// attempt may still be in flight.
     pub fn disturbances(&self) -> u64 {
         self.disturbances.load(Ordering::SeqCst)
     }
 
-    /// How many events there are; `None`: more than there is room for.
+    /// Returns the number of events, or `None` if the history overflowed.
     pub fn events(&self) -> Option<usize> {
         (!self.is_full.load(Ordering::Relaxed)).then(|| self.history.lock().events.len())
     }
 
-    /// Gives the history away.
+    /// Takes the history out of the recorder.
     pub fn take(&self) -> History {
         std::mem::take(&mut *self.history.lock())
     }

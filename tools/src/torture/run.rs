@@ -1,4 +1,5 @@
-//! A run: nodes, people, load, faults, the end of everything under way, and what was kept.
+//! Drives one run: starts nodes, creates users, applies load and faults, lets requests finish and reads everything
+//! back.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,20 +31,21 @@ use crate::bench::disk_syncs::SyncsUpto;
 use crate::exit::Failure;
 use crate::output::Globals;
 
-/// Longest time after the last fault in which everything under way comes to its end.
+/// Timeout after the last fault for all requests in flight to finish.
 const SETTLE_MAX: Duration = Duration::from_secs(60);
-/// Longest time in which everybody is given what was read back. Who lacks something then is found by the checker.
+/// Timeout for all clients to receive what was read back. The checker reports anything still missing.
 const FINISH_MAX: Duration = Duration::from_secs(20);
 
-/// What is known of a run beside its history.
+/// The results of a run besides its history.
 pub struct Ended {
     /// How long syncs took.
     pub syncs: Vec<SyncsUpto>,
-    /// Why nothing was read back, if so.
+    /// Set if the run was abandoned before the read-back, with the reason.
     pub given_up: Option<Finding>,
 }
 
-/// Runs all of it; Ctrl-C and SIGTERM end it, and its nodes with it. However it ends, the recorder has what everybody was told until then.
+/// Performs the run. Ctrl-C and SIGTERM end it and its nodes. However it ends, the recorder keeps all events up to
+/// then.
 pub async fn run(
     args: &Args,
     globals: &Globals,
@@ -51,7 +53,7 @@ pub async fn run(
     plan: Vec<Injection>,
     recorder: &Arc<Recorder>,
 ) -> Result<Ended, Failure> {
-    // Before anything is made that would be left behind.
+    // Install the handlers before creating anything that a signal would leave behind.
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     tokio::select! {
         outcome = torture(args, globals, seed, plan, recorder) => outcome,
@@ -181,7 +183,7 @@ fn begin(
     devices
 }
 
-/// Lets time pass; a client that ends by itself ends the run.
+/// Waits for the duration of the load. Fails if a client exits early.
 async fn load(
     duration: Duration,
     devices: &mut JoinSet<anyhow::Result<()>>,
@@ -200,7 +202,7 @@ async fn load(
     Ok(())
 }
 
-/// Waits until everybody has all answers; it is a finding if they do not come.
+/// Waits until every client has all its responses. A timeout is a finding.
 async fn settle(
     settling: &mut mpsc::Receiver<logstore::id::UserId>,
     devices: &mut JoinSet<anyhow::Result<()>>,

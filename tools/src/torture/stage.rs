@@ -1,4 +1,4 @@
-//! Who takes part, and the conversations they have: made before the first fault.
+//! The users and conversations of a run, created before the first fault.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -20,40 +20,40 @@ use crate::bench::accounts::prepare;
 use crate::exit::Failure;
 use crate::output::Globals;
 
-/// Members that a group begins with, at least and at most.
+/// Range of a group's initial member count.
 const GROUP_MEMBERS: std::ops::RangeInclusive<usize> = 3..=6;
-/// Groups of the witnesses: that one of four shards gets none of so many has a chance of 1 in 10^12.
+/// Maximum number of groups for the probe clients. The chance that one of four shards gets none of them is 1 in 10^12.
 const WITNESSED_MAX: usize = 100;
 
-/// Somebody.
+/// A user.
 #[derive(Clone, Debug)]
 pub struct Person {
-    /// Their number.
+    /// Their id.
     pub user: UserId,
-    /// For `hello`.
+    /// Access token for `hello`.
     pub token: String,
 }
 
 /// A conversation.
 #[derive(Clone, Debug)]
 pub struct Place {
-    /// Which.
+    /// Its id.
     pub conversation: ConversationId,
-    /// Who made a group: never leaves it, and sees all of it. `None`: its members never change.
+    /// A group's creator, who never leaves and sees all of it. `None` if its members never change.
     pub owner: Option<UserId>,
-    /// Who may ever be in it.
+    /// All users who may ever be members.
     pub people: Vec<UserId>,
 }
 
-/// All of them.
+/// All users and conversations.
 pub struct Stage {
-    /// Where nodes take clients.
+    /// The nodes' client addresses.
     pub listen: Vec<SocketAddr>,
-    /// In order of their names.
+    /// The users, in order of their names.
     pub people: Vec<Person>,
     /// Groups, then 1:1s.
     pub places: Vec<Place>,
-    /// A group of the witnesses on every shard.
+    /// One group of the probe clients for each shard.
     pub of_shards: BTreeMap<u16, ConversationId>,
 }
 
@@ -84,7 +84,7 @@ impl Stage {
         Ok(stage)
     }
 
-    /// The conversations that somebody may be in.
+    /// Returns the conversations that `user` may be a member of.
     pub fn places_of(&self, user: UserId) -> Vec<Place> {
         self.places.iter().filter(|place| place.people.contains(&user)).cloned().collect()
     }
@@ -106,7 +106,7 @@ impl Stage {
         Ok(Place { conversation, owner: Some(owner.user), people })
     }
 
-    /// Makes groups of the witnesses until every shard has one: nobody can choose where a group is.
+    /// Creates groups for the probe clients until every shard has one, since a group's shard cannot be chosen.
     async fn reach_every_shard(&mut self, recorder: &Recorder) -> Result<(), Failure> {
         let people: Vec<UserId> = self.people[..WITNESSES].iter().map(|person| person.user).collect();
         for _ in 0..WITNESSED_MAX {
@@ -130,7 +130,7 @@ impl Stage {
         let request = clock.id();
         let group = connection.create_group(&format!("group {}", self.places.len()), others, request).await?;
         let conversation = group.conversation;
-        // Only now is its name known; nobody else has heard of it before.
+        // Record the invoke late, because the id is only known now. No other client has seen the group yet.
         recorder.note(owner.user, conversation, request, SeqId(0), Op::Invoke { pipeline: 0 });
         recorder.note(owner.user, conversation, request, group.seq_id, Op::Ack);
         Ok(conversation)
@@ -144,7 +144,7 @@ impl Stage {
     }
 }
 
-/// What a record says of members, as the history has it.
+/// Converts a record's membership change to its form in the history.
 pub fn change_of(record: &gateway::client::Record) -> Option<Box<Change>> {
     let membership = record.membership.as_ref()?;
     Some(Box::new(Change { joined: membership.joined.clone(), left: membership.left.clone() }))

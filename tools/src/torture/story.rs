@@ -1,7 +1,7 @@
-//! One conversation of a history, sorted out: who sent what, what was told, who was a member when.
+//! One conversation's view of a history (its "story"): sends, observations and membership intervals.
 //!
-//! What always holds: stories borrow from the history and are made one at a time, so that a check takes 4 bytes an event and what the
-//! largest conversation needs (some 100 bytes an event of it) beside the history itself.
+//! Stories borrow from the history and are built one at a time. Besides the history itself, a check therefore needs 4
+//! bytes per event, plus about 100 bytes per event of the largest conversation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,48 +10,48 @@ use logstore::id::{ClientMsgId, ConversationId, ConversationName, SeqId, UserId}
 
 use super::history::{Change, Event, History, Op, Replica};
 
-/// What is known of a message or change that somebody made.
+/// A message or membership change that a client sent.
 #[derive(Clone, Copy, Debug)]
 pub struct Sent {
-    /// Its name.
+    /// Its message id.
     pub id: ClientMsgId,
-    /// By whom.
+    /// The reader.
     pub user: UserId,
-    /// Before it left.
+    /// The time just before it was sent.
     pub invoked_ns: u64,
-    /// Of which pipeline; 0: of none.
+    /// Its pipeline, or 0 for none.
     pub pipeline: u32,
-    /// When the first ack was there, and the place it told.
+    /// Time and seq_id of its first ack.
     pub acked: Option<(u64, SeqId)>,
-    /// It was refused for good.
+    /// It was refused permanently.
     pub is_refused: bool,
-    /// Its client died before it heard of it.
+    /// Its client restarted before learning the outcome.
     pub is_gone: bool,
 }
 
-/// A record that somebody was told of.
+/// One observation of a record.
 #[derive(Clone, Copy, Debug)]
 pub struct Seen<'a> {
-    /// When.
+    /// When it was observed.
     pub t_ns: u64,
-    /// Its place.
+    /// Its seq_id.
     pub seq: SeqId,
-    /// Its name.
+    /// Its message id.
     pub id: ClientMsgId,
-    /// What it changed.
+    /// Its membership change, if any.
     pub change: Option<&'a Change>,
 }
 
-/// A question how far the conversation goes, and its answer.
+/// A read of the conversation's head.
 #[derive(Clone, Copy, Debug)]
 pub struct Read {
-    /// By whom.
+    /// The reader.
     pub user: UserId,
-    /// Asked then.
+    /// When the request was sent.
     pub since_ns: u64,
-    /// Answered then.
+    /// When the response arrived.
     pub t_ns: u64,
-    /// So far.
+    /// The head that was returned.
     pub head: SeqId,
 }
 
@@ -68,61 +68,61 @@ pub struct Pushed {
     pub seq: SeqId,
 }
 
-/// What a replica told of messages that somebody has not read.
+/// An unread count that a replica returned.
 #[derive(Clone, Copy, Debug)]
 pub struct Unread {
-    /// Who has not.
+    /// The user.
     pub user: UserId,
-    /// Who told.
+    /// The replica.
     pub replica: Replica,
     /// The last record that was read.
     pub above: SeqId,
     /// The newest record counted.
     pub head: SeqId,
-    /// So many.
+    /// The number of unread messages.
     pub messages: u64,
 }
 
 /// Records [first, end) that a user may see.
 pub type Interval = (SeqId, Option<SeqId>);
 
-/// What of the whole history every story has to know.
+/// Facts about the whole history that every story needs.
 #[derive(Clone, Debug, Default)]
 pub struct Cast {
-    /// Who receives at all.
+    /// Users who received any delivery.
     pub listeners: BTreeSet<UserId>,
-    /// Who read everything back, from which replica.
+    /// The (user, replica) pairs of the final read-back.
     pub readers: BTreeSet<(UserId, Replica)>,
 }
 
 /// One conversation.
 pub struct Story<'a> {
-    /// Which.
+    /// Its id.
     pub conversation: ConversationId,
-    /// Of the whole history.
+    /// The participants of the whole history.
     pub cast: &'a Cast,
     /// In the order of their invocation.
     pub sent: Vec<Sent>,
-    /// Places in `sent`.
+    /// Indexes into `sent`.
     pub by_id: HashMap<ClientMsgId, usize>,
-    /// Every ack: a name and a place.
+    /// Every ack, with its message id and seq_id.
     pub acks: Vec<Seen<'a>>,
-    /// What each user's client was given, in that order.
+    /// The records delivered to each user's client, in order.
     pub feeds: BTreeMap<UserId, Vec<Seen<'a>>>,
     /// The records of all `deliver` frames, in order of arrival.
     pub pushes: Vec<Pushed>,
-    /// What each reader read back in the end, in that order.
+    /// The records that each reader read back at the end, in order.
     pub finals: BTreeMap<(UserId, Replica), Vec<Seen<'a>>>,
-    /// In the order of their answers.
+    /// Head reads, in the order of their responses.
     pub reads: Vec<Read>,
-    /// What was told in the end.
+    /// The final unread counts.
     pub unread: Vec<Unread>,
-    /// The record at each place, as it was told first.
+    /// The record at each seq_id, as first observed.
     pub log: BTreeMap<SeqId, Seen<'a>>,
     intervals: HashMap<UserId, Vec<Interval>>,
 }
 
-/// Who listens and who read back: whoever read from one replica was to read from each.
+/// Collects listeners and final readers. A user who read from one replica is expected to have read from all.
 pub fn cast(history: &History) -> Cast {
     let (mut listeners, mut users, mut replicas) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for event in &history.events {
@@ -136,11 +136,11 @@ pub fn cast(history: &History) -> Cast {
     Cast { listeners, readers }
 }
 
-/// Tells each conversation's story, one after the other.
+/// Calls `tell` with each conversation's story in turn.
 pub fn each(history: &History, cast: &Cast, mut tell: impl FnMut(&Story<'_>)) {
     let events = &history.events;
     let mut order: Vec<u32> = (0..events.len() as u32).collect();
-    // Stable: within a conversation the history's own order stays.
+    // The sort is stable, which keeps the history's order within each conversation.
     order.sort_by_key(|&at| events[at as usize].conversation);
     for of_one in order.chunk_by(|&a, &b| events[a as usize].conversation == events[b as usize].conversation) {
         let told = of_one.iter().map(|&at| &events[at as usize]);
@@ -219,7 +219,7 @@ impl<'a> Story<'a> {
         seen
     }
 
-    /// Every telling of a record: acks, deliveries, final reads.
+    /// Returns every observation of a record: acks, deliveries and final reads.
     pub fn tellings(&self) -> impl Iterator<Item = &Seen<'a>> {
         self.acks.iter().chain(self.feeds.values().flatten()).chain(self.finals.values().flatten())
     }
@@ -237,12 +237,12 @@ impl<'a> Story<'a> {
         self.intervals_of(user).last().map_or(SeqId(1), |&(first, _)| first)
     }
 
-    /// Who sent a message, if anybody did.
+    /// Returns a message's sender, if it was sent.
     pub fn sender_of(&self, id: ClientMsgId) -> Option<UserId> {
         self.by_id.get(&id).map(|&at| self.sent[at].user)
     }
 
-    /// Whoever may see anything of it.
+    /// Returns all users who may see any of its records.
     pub fn members(&self) -> BTreeSet<UserId> {
         match self.conversation.name() {
             Some(ConversationName::Direct(low, high)) => [low, high].into(),
@@ -250,13 +250,13 @@ impl<'a> Story<'a> {
         }
     }
 
-    /// The places of the log that a user may see, ascending.
+    /// Returns the seq_ids that a user may see, in ascending order.
     pub fn visible(&self, user: UserId) -> impl Iterator<Item = SeqId> {
         let head = self.log.last_key_value().map_or(0, |(seq, _)| seq.0);
         (1..=head).map(SeqId).filter(move |&seq| self.may_see(user, seq))
     }
 
-    /// Where a message is, as its ack says, else as anybody was told.
+    /// Returns each message's seq_id, from its ack or else from any observation.
     pub fn places(&self) -> HashMap<ClientMsgId, SeqId> {
         let told = self.log.values().map(|seen| (seen.id, seen.seq));
         told.chain(self.acks.iter().map(|seen| (seen.id, seen.seq))).collect()
@@ -267,7 +267,7 @@ impl<'a> Story<'a> {
     }
 }
 
-/// From the log itself: joining holds from its record on, and the leave record is the last one seen.
+/// Derives membership intervals from the log. An interval includes both the join record and the leave record.
 fn intervals<'a>(log: impl Iterator<Item = &'a Seen<'a>>) -> HashMap<UserId, Vec<Interval>> {
     let mut intervals: HashMap<UserId, Vec<Interval>> = HashMap::new();
     for (seq, change) in log.filter_map(|seen| Some((seen.seq, seen.change?))) {

@@ -1,27 +1,27 @@
-//! Sends of a run, counted.
+//! Counts the sends of a run by outcome.
 
 use super::story::Story;
 
-/// What the target of availability calls in time.
+/// The latency within which a send counts towards the availability target.
 const IN_TIME_NS: u64 = 2_000_000_000;
 
-/// Messages and changes of members, each once however often it was sent.
+/// Counts of messages and membership changes. Retries are not counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// All.
+    /// All sends.
     pub sends: u64,
     /// Acknowledged.
     pub acked: u64,
-    /// Refused for good.
+    /// Refused permanently.
     pub refused: u64,
-    /// Neither, because their client died.
+    /// Neither, because their client restarted.
     pub gone: u64,
     /// Acknowledged within 2 s of the first attempt.
     pub in_time: u64,
 }
 
 impl Tally {
-    /// Takes a conversation into account.
+    /// Adds a conversation's sends.
     pub fn take(&mut self, story: &Story<'_>) {
         for sent in &story.sent {
             self.sends += 1;
@@ -39,7 +39,8 @@ impl Tally {
         self.sends.saturating_sub(self.acked + self.refused)
     }
 
-    /// The share of sends that were durable within 2 s, of those that were not refused and whose client waited; 1 of none.
+    /// Returns the share of sends that were durable within 2 s, excluding refused and abandoned ones. Returns 1 if
+    /// there are none.
     pub fn share_in_time(&self) -> f64 {
         match self.sends.saturating_sub(self.refused + self.gone) {
             0 => 1.0,

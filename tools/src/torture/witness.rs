@@ -1,26 +1,29 @@
-//! The two who try every shard as soon as a fault holds, so that a recovery is the time of the nodes and not that of chance.
+//! Probe clients ("witnesses"): two clients that write to every shard as soon as a fault takes effect, so that recovery
+//! time measures the nodes and not the random load.
 //!
-//! Without them a shard may have a single 1:1, both of whose clients wait at the node that is stopped: nobody tries it for 17 s.
+//! Without them, a shard may hold only one 1:1 whose clients both wait at the paused node, and go without a write for
+//! 17 s.
 //!
-//! What always holds: they stay at two different nodes, if there are so many, and a fault hits one node or all.
+//! Invariant: they stay connected to two different nodes, if there are that many, and a fault hits either one node or
+//! all.
 
 use logstore::id::ConversationId;
 use tokio::sync::watch;
 
-/// How many: the first of the people.
+/// Number of probe clients. They are the first users.
 pub const WITNESSES: usize = 2;
 
-/// What one of them does besides what everybody does.
+/// The extra state of a probe client.
 pub struct Witness {
-    /// The only node it connects to, from 0.
+    /// Index of the only node it connects to, from 0.
     pub at: usize,
-    /// A conversation of every shard, which it never leaves.
+    /// One conversation on each shard, which it never leaves.
     pub of_shards: Vec<ConversationId>,
-    /// Changes when a fault holds.
+    /// Signalled when a fault takes effect.
     pub faults: watch::Receiver<()>,
 }
 
-/// Where to send now, when there is a new fault; never for who is no witness.
+/// Waits for the next fault and returns the conversations to probe. Returns `None` at once for an ordinary client.
 pub async fn called(witness: &mut Option<Witness>) -> Option<Vec<ConversationId>> {
     let witness = witness.as_mut()?;
     witness.faults.changed().await.ok()?;

@@ -15,7 +15,7 @@ use crate::exit::Failure;
 use crate::output::{Globals, Printer, Row};
 use crate::profile::{Profile, Profiles};
 
-/// More than any server takes of a password or a token.
+/// Maximum line length; longer than any password or token that a server accepts.
 const LINE_BYTES_MAX: u64 = 64 << 10;
 
 /// Name and password.
@@ -24,31 +24,31 @@ pub struct SignIn {
     /// The account's name
     #[arg(value_name = "NAME")]
     pub name: String,
-    /// Read the password from standard input [default: SKEIN_PASSWORD, else asked for]
+    /// Read the password from standard input [default: SKEIN_PASSWORD, or else a prompt]
     #[arg(long)]
     pub password_stdin: bool,
 }
 
-/// Name and password, or a token of somebody else's.
+/// Name and password, or a token from an external issuer.
 #[derive(Args, Debug)]
 pub struct Login {
     /// The account's name
     #[arg(value_name = "NAME", required_unless_present = "external_token_stdin")]
     name: Option<String>,
-    /// Read the password from standard input [default: SKEIN_PASSWORD, else asked for]
+    /// Read the password from standard input [default: SKEIN_PASSWORD, or else a prompt]
     #[arg(long)]
     password_stdin: bool,
-    /// Sign in with a token (JWT) of an issuer that the server trusts, read from standard input
+    /// Sign in with a JWT from a trusted issuer, read from standard input
     #[arg(long, conflicts_with_all = ["name", "password_stdin"])]
     external_token_stdin: bool,
 }
 
-/// Name, password, and what lets a stranger in.
+/// Name, password and an optional invite code.
 #[derive(Args, Debug)]
 pub struct Register {
     #[command(flatten)]
     sign_in: SignIn,
-    /// Invite code, where only the invited register
+    /// Invite code, if the server requires one
     #[arg(long, value_name = "CODE", default_value = "")]
     invite: String,
 }
@@ -96,7 +96,8 @@ pub async fn login(args: Login, globals: &Globals, printer: &mut Printer) -> Res
     place.sign_in(&tokens, printer)
 }
 
-/// Ends a saved sign-in's session and forgets it, also when the server cannot be asked or refuses.
+/// Ends a profile's session and deletes the profile. The profile is deleted even if the server is unreachable or
+/// refuses.
 pub async fn logout(globals: &Globals) -> Result<(), Failure> {
     let profiles = Profiles::of_this_user()?;
     let name = match chosen(globals) {
@@ -133,7 +134,7 @@ pub async fn whoami(globals: &Globals, printer: &mut Printer) -> Result<(), Fail
     printer.one(&SignedIn { name: user.name, user: user.id.to_string(), profile, server: identity.server, expires_at })
 }
 
-/// Where to sign in, and where to save that.
+/// The server to sign in to, and the profile store for the result.
 struct Place {
     server: String,
     options: gateway::client::Options,
@@ -208,7 +209,7 @@ impl Row for ProfileRow {
     }
 }
 
-/// Lists saved sign-ins, or makes one the default.
+/// Lists profiles, optionally making one the default first.
 pub fn profiles(default: Option<String>, printer: &mut Printer) -> Result<(), Failure> {
     let profiles = Profiles::of_this_user()?;
     if let Some(name) = default {
@@ -241,14 +242,14 @@ async fn password(args: &SignIn, is_new: bool) -> Result<String, Failure> {
     Ok(first)
 }
 
-/// The first line.
+/// Reads the first line, without its line ending.
 fn read_line(input: impl BufRead) -> anyhow::Result<String> {
     let mut line = String::new();
     input.take(LINE_BYTES_MAX).read_line(&mut line).context("cannot read standard input")?;
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// Asks on the terminal, without showing what is typed.
+/// Prompts on the terminal, with echo off.
 async fn ask(question: &str) -> Result<String, Failure> {
     eprint!("{question}");
     let _hidden = Hidden::begin();
@@ -257,7 +258,7 @@ async fn ask(question: &str) -> Result<String, Failure> {
         _ = tokio::signal::ctrl_c() => {
             drop(_hidden);
             eprintln!();
-            // The reader cannot be woken; the shell's code for an interrupted command.
+            // The blocking read cannot be cancelled, so exit with the shell's code for an interrupted command.
             std::process::exit(130);
         }
     };
@@ -265,7 +266,7 @@ async fn ask(question: &str) -> Result<String, Failure> {
     Ok(typed)
 }
 
-/// While it lives the terminal shows nothing of what is typed.
+/// Guard that turns terminal echo off until it is dropped.
 struct Hidden {
     before: Option<Termios>,
 }

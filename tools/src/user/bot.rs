@@ -1,4 +1,4 @@
-//! `skein bot`: accounts that programs act for.
+//! `skein bot`: manages bots, the accounts that programs use.
 
 use clap::{Args, Subcommand};
 use gateway::client::{Bot, BotWebhook, Connection};
@@ -12,7 +12,7 @@ use crate::admin::{ReplayFrom, piped_secret};
 use crate::exit::Failure;
 use crate::output::{Format, Globals, Printer, Row};
 
-/// What to do.
+/// Manage your bots
 #[derive(Subcommand, Debug)]
 #[command(after_help = "Examples:\n  \
     skein bot create helper\n  \
@@ -26,67 +26,69 @@ use crate::output::{Format, Globals, Printer, Row};
     A key is good for: read (to be told and to read), send (to write messages), groups (to make and change them),\n\
     people (the profile, friends, who is blocked). Programs show it wherever a token is asked for.")]
 pub enum Command {
-    /// Make a bot of yours: an account without a password
+    /// Create a bot: an account without a password, owned by you
     Create {
-        /// What its account is called
+        /// The bot's account name
         name: String,
     },
     /// List your bots and their keys
     List,
-    /// Make a key for a bot, and print it: the server does not know it afterwards
+    /// Create and print an API key; the server cannot show it again
     #[command(after_help = "Examples:\n  skein bot key helper --scope read,send --as builds\n  \
         SKEIN_TOKEN=$(skein bot key helper --scope send) skein send --to alice hello")]
     Key {
-        /// The bot
+        /// The bot's name
         name: String,
-        /// What it is good for: one, or several with commas between
+        /// Scopes that the key grants, separated by commas
         #[arg(long = "scope", value_name = "SCOPE", required = true, value_delimiter = ',',
             value_parser = Scope::ALL.map(Scope::name))]
         scopes: Vec<String>,
-        /// What you call the key
+        /// A label for the key
         #[arg(long = "as", value_name = "WORDS")]
         called: Option<String>,
     },
-    /// Revoke a key: whoever uses it is signed out
+    /// Revoke a key and sign out everyone who uses it
     Revoke {
-        /// The bot
+        /// The bot's name
         name: String,
         /// The key's number, as `skein bot list` shows it
         key: u64,
     },
-    /// Have another server told what is said to a bot; the secret that signs it is printed if one is made
+    /// Set the webhook that receives a bot's messages
+    ///
+    /// If the server generates the signing secret, it is printed.
     #[command(after_help = "Examples:\n  skein bot webhook helper https://example.org/told\n  \
         skein bot webhook helper --remove")]
     Webhook(Webhook),
-    /// Tell a bot's webhook everything anew from a position on
+    /// Resend a bot's webhook events from a position or time
     Replay {
-        /// The bot
+        /// The bot's name
         name: String,
         #[command(flatten)]
         from: ReplayFrom,
     },
-    /// Delete a bot for ever
+    /// Delete a bot permanently
     Remove {
-        /// The bot
+        /// The bot's name
         name: String,
-        /// Its messages go, too
+        /// Also erase its messages
         #[arg(long)]
         erase: bool,
     },
 }
 
-/// Which server is told.
+/// Arguments of `skein bot webhook`.
 #[derive(Args, Debug)]
 pub struct Webhook {
-    /// The bot
+    /// The bot's name
     name: String,
-    /// Where the server is
+    /// URL that receives the events
     #[arg(required_unless_present = "remove")]
     url: Option<String>,
-    /// Read the secret from standard input
+    /// Read the signing secret from standard input
     #[arg(long)]
     secret_stdin: bool,
-    /// None is, from now on
+    /// Remove the webhook
     #[arg(long, conflicts_with_all = ["url", "secret_stdin"])]
     remove: bool,
 }
@@ -105,7 +107,7 @@ impl Row for WebhookRow {
     }
 }
 
-/// A key, or a bot without any.
+/// Output row for one key, or for a bot without keys.
 #[derive(Serialize)]
 struct BotRow {
     bot: String,
@@ -114,7 +116,7 @@ struct BotRow {
     called: String,
     scopes: Vec<String>,
     since: String,
-    /// Which server is told what is said to the bot.
+    /// URL of the bot's webhook.
     webhook: String,
 }
 
@@ -128,7 +130,7 @@ impl Row for BotRow {
     }
 }
 
-/// Runs it; the bots that there are then are printed, or the key that was made.
+/// Runs the command, then prints the current bots or the new key.
 pub async fn run(command: Command, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let signed = Identity::of(globals)?.connect().await?;
     let connection = &signed.connection;
@@ -162,7 +164,7 @@ async fn set_webhook(connection: &Connection, webhook: Webhook) -> Result<BotWeb
     Ok(connection.set_bot_webhook(bot, &url, &secret).await?)
 }
 
-/// The key and nothing else, so that it can be put into a variable.
+/// Prints only the key, so that a shell can capture it.
 fn print_key((key, api_key): (u64, String), printer: &mut Printer) -> Result<(), Failure> {
     match printer.format() {
         Format::Json => printer.line(&serde_json::json!({"key": key.to_string(), "api_key": api_key}).to_string())?,

@@ -1,4 +1,4 @@
-//! `skein call`: any operation of the protocol by its name, with JSON for its bodies.
+//! `skein call`: invokes any protocol operation by name, with JSON bodies.
 
 use std::io::Read;
 use std::time::{Duration, SystemTime};
@@ -15,9 +15,9 @@ use crate::admin::{self, AdminArgs};
 use crate::exit::Failure;
 use crate::output::{Format, Globals, Printer, Row};
 
-/// More than any server takes.
+/// Maximum request size; more than any server accepts.
 const REQUEST_BYTES_MAX: u64 = 1 << 20;
-/// Longer than a server lets anybody wait.
+/// Request timeout; longer than a server holds any request.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Arguments.
@@ -35,17 +35,17 @@ pub struct Args {
     /// The operation's name
     #[arg(value_name = "OPERATION")]
     operation: Option<String>,
-    /// Its request; -: standard input [default: {}]
+    /// The request body, or `-` for standard input [default: {}]
     #[arg(value_name = "JSON")]
     request: Option<String>,
-    /// List the fields of its request instead of asking
+    /// List the request's fields instead of sending it
     #[arg(long, requires = "operation")]
     help_body: bool,
     #[command(flatten)]
     admin: AdminArgs,
 }
 
-/// Runs it.
+/// Runs the command.
 pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let Some(name) = &args.operation else {
         return printer.list(&Operation::requests().map(OperationRow::of).collect::<Vec<_>>());
@@ -81,7 +81,7 @@ fn read(request: &str) -> Result<serde_json::Value, Failure> {
     serde_json::from_str(text).map_err(|error| Failure::Usage(format!("the request is not JSON: {error}")))
 }
 
-/// Says who asks, if the operation is not for anybody.
+/// Connects, and authenticates if the operation requires it.
 async fn connect(operation: Operation, admin: &AdminArgs, globals: &Globals) -> Result<Connection, Failure> {
     let patient = |options: Options| Options { request_timeout: PATIENCE, ..options };
     if operation.about().who == Who::Anybody {

@@ -1,4 +1,4 @@
-//! `skein message edit|react|versions|reactions`: what becomes of a message after it was sent.
+//! `skein message edit|react|versions|reactions`: edits of and reactions to sent messages.
 
 use clap::Args;
 use gateway::client::{Extras, HistoryQuery};
@@ -16,7 +16,7 @@ use crate::output::{Globals, Printer, Row, visible};
 pub struct Edit {
     #[command(flatten)]
     place: Place,
-    /// What the message says from now on
+    /// The new text
     #[arg(value_name = "TEXT", required = true)]
     text: Vec<String>,
 }
@@ -29,7 +29,7 @@ pub struct React {
     /// An emoji or a short word
     #[arg(value_name = "REACTION")]
     reaction: String,
-    /// Take it back
+    /// Remove the reaction
     #[arg(long)]
     remove: bool,
 }
@@ -38,7 +38,7 @@ pub struct React {
 struct ChangeRow {
     conversation: String,
     seq_id: u64,
-    /// The record that says so; 0: it was so already, or a large group is told together.
+    /// The record of the change. 0 if nothing changed, or if the change is batched in a large group.
     change_seq_id: u64,
 }
 
@@ -65,7 +65,7 @@ impl Row for ReactorRow {
     }
 }
 
-/// Gives a message new words; what it answers and whom it calls stays.
+/// Replaces a message's text, keeping its quote and mentions.
 pub async fn edit(args: Edit, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let message = args.place.of()?;
     let connection = Identity::of(globals)?.connect().await?.connection;
@@ -87,7 +87,7 @@ pub async fn react(args: React, globals: &Globals, printer: &mut Printer) -> Res
     printer.list(&[ChangeRow { conversation: message.0.to_string(), seq_id: message.1.0, change_seq_id: by.0 }])
 }
 
-/// Shows what a message has said.
+/// Prints the versions of a message.
 pub async fn versions(place: &Place, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let message = place.of()?;
     let connection = Identity::of(globals)?.connect().await?.connection;

@@ -1,4 +1,4 @@
-//! `skein chat`: a conversation in the terminal, line by line.
+//! `skein chat`: a line-based chat in the terminal.
 
 use std::collections::{HashSet, VecDeque};
 use std::io::IsTerminal;
@@ -21,11 +21,11 @@ use super::target::Target;
 use crate::exit::Failure;
 use crate::output::{Format, Globals, Printer};
 
-/// Messages of the past shown at the start.
+/// Number of earlier messages shown at startup.
 const RECENT: u64 = 20;
-/// Lines that wait for their ack; beyond, typing waits.
+/// Maximum number of unacknowledged lines. Input pauses at this limit.
 const UNSETTLED_MAX: usize = 256;
-/// How often the server is told what was read.
+/// Interval between read receipts.
 const TELL_EVERY: Duration = Duration::from_secs(1);
 
 /// Arguments.
@@ -39,7 +39,7 @@ pub struct Args {
     target: Target,
 }
 
-/// Runs it.
+/// Runs the command.
 pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let identity = Identity::of(globals)?;
     let signed = identity.connect().await?;
@@ -74,9 +74,9 @@ struct Chat<'a> {
     printer: &'a mut Printer,
     names: Names,
     side: Side<'a>,
-    /// `None`: everything has been typed.
+    /// `None` once input has ended.
     input: Option<Lines<BufReader<Stdin>>>,
-    /// Whether lines sent from here are shown: on a terminal they stand there already.
+    /// Whether to print lines sent from here. A terminal has already echoed them.
     shows_own: bool,
     typed: HashSet<ClientMsgId>,
     unsettled: VecDeque<Ticket>,
@@ -107,7 +107,7 @@ impl Chat<'_> {
                 () = sleep_until(tell_at.unwrap_or_else(Instant::now)), if tell_at.is_some() => self.tell_read().await,
             }
         }
-        // What came with the last acks.
+        // Show the events that arrived with the last acks.
         while let Some(group) = futures::FutureExt::now_or_never(session.next_group()) {
             self.show(group?).await?;
         }
@@ -144,13 +144,13 @@ impl Chat<'_> {
         }
     }
 
-    /// Tells the server what was read: what is on the screen of somebody who talks has been.
+    /// Sends delivered and read receipts. In an interactive chat, everything displayed counts as read.
     async fn tell_read(&mut self) {
         self.tell_at = None;
         let upto: Vec<_> = self.side.delivered.iter().map(|(&conversation, &seq)| (conversation, seq)).collect();
         self.side.tell_delivered().await;
         if let (false, Ok(signed)) = (upto.is_empty(), self.side.connection().await) {
-            // It matters to others only.
+            // Ignore errors: the receipt matters only to other users.
             let _ = signed.connection.read(&upto).await;
         }
     }
@@ -163,7 +163,7 @@ fn record_of(event: &Event) -> Option<&Record> {
     }
 }
 
-/// The next line to send; `None`: the end.
+/// Returns the next line to send, or `None` at the end of input.
 async fn next_line(input: &mut Option<Lines<BufReader<Stdin>>>) -> Result<Option<String>, Failure> {
     let Some(lines) = input else { return Ok(None) };
     match lines.next_line().await? {
@@ -175,7 +175,7 @@ async fn next_line(input: &mut Option<Lines<BufReader<Stdin>>>) -> Result<Option
     }
 }
 
-/// What became of the oldest line; it stays the oldest until that is known.
+/// Waits for the outcome of the oldest pending line, which stays queued until then.
 async fn first_settled(unsettled: &mut VecDeque<Ticket>) -> Result<gateway::client::SendOutcome, Failure> {
     match unsettled.front_mut() {
         Some(ticket) => {

@@ -1,4 +1,4 @@
-//! `skein conversations`: the list, newest first.
+//! `skein conversations`: lists the user's conversations, newest first.
 
 use std::collections::BTreeSet;
 
@@ -14,17 +14,17 @@ use super::{log_time, target};
 use crate::exit::Failure;
 use crate::output::{Globals, Printer, Row};
 
-/// Conversations asked for at a time.
+/// Conversations per request.
 const PAGE: u32 = 200;
 
 /// Arguments.
 #[derive(ClapArgs, Debug)]
 #[command(after_help = "Examples:\n  skein conversations\n  skein conversations --all --limit 1000 -o json")]
 pub struct Args {
-    /// Also those left, and those hidden until their next message
+    /// Include conversations that you have left or hidden
     #[arg(long)]
     all: bool,
-    /// Most conversations, in as many pages as it takes [default: all]
+    /// Maximum number of conversations to list [default: all]
     #[arg(long, value_name = "K")]
     limit: Option<usize>,
 }
@@ -48,7 +48,7 @@ struct ConversationRow {
     members: u32,
     active: bool,
     last_time: String,
-    /// After what time messages disappear.
+    /// Lifetime of disappearing messages.
     #[serde(skip_serializing_if = "String::is_empty")]
     lifetime: String,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -81,7 +81,7 @@ impl Row for ConversationRow {
     }
 }
 
-/// Runs it.
+/// Runs the command.
 pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let identity = Identity::of(globals)?;
     let signed = identity.connect().await?;
@@ -136,7 +136,7 @@ fn conversation_row(row: &Conversation, names: &Names) -> ConversationRow {
     }
 }
 
-/// As much as fits beside the other columns.
+/// Truncates text to fit beside the other columns.
 fn shortened(words: &str) -> String {
     const CHARS_MAX: usize = 40;
     match words.char_indices().nth(CHARS_MAX) {

@@ -1,4 +1,4 @@
-//! `skein device`: by what one's devices are woken when one is not there.
+//! `skein device`: registers devices for push notifications.
 
 use clap::Subcommand;
 use gateway::client::WokenDevice;
@@ -9,7 +9,7 @@ use super::log_time;
 use crate::exit::Failure;
 use crate::output::{Globals, Printer, Row};
 
-/// What to do.
+/// Manage the devices that receive push notifications
 #[derive(Subcommand, Debug)]
 #[command(after_help = "Examples:\n  \
     skein device register phone --provider apns --token 740f4707bebcf74f\n  \
@@ -17,22 +17,22 @@ use crate::output::{Globals, Printer, Row};
     skein device remove phone\n\n\
     On a node that was started with --dev the provider \"log\" says in the node's log what a phone would show.")]
 pub enum Command {
-    /// List the devices that are woken
+    /// List the devices registered for push notifications
     List,
-    /// Have a device woken, as long as this sign-in lasts
+    /// Register a device for push notifications until this session ends
     Register {
-        /// What the device is called
+        /// Name of the device
         device: String,
-        /// What wakes it: a provider of the server's configuration
+        /// Push provider, as named in the server's configuration
         #[arg(long, value_name = "NAME")]
         provider: String,
-        /// What the provider calls the device
+        /// The provider's token for the device
         #[arg(long)]
         token: String,
     },
-    /// Have a device woken no more
+    /// Stop push notifications to a device
     Remove {
-        /// What the device is called
+        /// Name of the device
         device: String,
     },
 }
@@ -52,7 +52,7 @@ impl Row for DeviceRow {
     }
 }
 
-/// Runs it; the devices that are woken then are printed.
+/// Runs the command, then prints the registered devices.
 pub async fn run(command: Command, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let signed = Identity::of(globals)?.connect().await?;
     let connection = &signed.connection;

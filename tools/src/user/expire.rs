@@ -1,4 +1,4 @@
-//! `skein expire`: what is said in a conversation from now on disappears for everybody, after a time.
+//! `skein expire`: makes a conversation's future messages disappear for everyone after a set time.
 
 use std::time::Duration;
 
@@ -22,12 +22,12 @@ use crate::output::Globals;
 pub struct Args {
     #[command(flatten)]
     target: Target,
-    /// So long after it was sent; 0s: it stays
+    /// Lifetime of each new message; 0s turns expiry off
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     after: Duration,
 }
 
-/// Runs it.
+/// Runs the command.
 pub async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     let signed = Identity::of(globals)?.connect().await?;
     let conversation = args.target.open(&signed).await?;
@@ -36,12 +36,12 @@ pub async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether nothing is left to be shown of a message whose time is over.
+/// Whether a message has expired and should not be displayed.
 pub fn has_disappeared(record: &Record) -> bool {
     record.removed && record.expires_at != TimeMs(0) && record.expires_at.0 <= now_ms()
 }
 
-/// How long messages last, in words; empty: for ever.
+/// Formats a message lifetime. Returns an empty string for an unlimited one.
 pub fn lifetime(ms: u64) -> String {
     if ms == 0 { String::new() } else { humantime::format_duration(Duration::from_millis(ms)).to_string() }
 }

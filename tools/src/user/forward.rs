@@ -1,4 +1,4 @@
-//! `skein message forward`: several messages of one conversation, sent on to another as one; and how such a message is printed.
+//! `skein message forward`: forwards several messages to another conversation as one, and formats such messages.
 
 use clap::Args as ClapArgs;
 use gateway::client::{Forwarded, ForwardedMessage, Record};
@@ -17,7 +17,7 @@ use crate::output::{Globals, Printer, Row};
 /// Arguments.
 #[derive(ClapArgs)]
 pub struct Args {
-    /// The id of the conversation where they are, as `skein conversations -o json` prints it
+    /// The source conversation's id, as `skein conversations -o json` prints it
     #[arg(value_name = "ID")]
     conversation: String,
     /// The messages' seq_ids, ascending
@@ -25,7 +25,7 @@ pub struct Args {
     seqs: Vec<u64>,
     #[command(flatten)]
     to: Recipient,
-    /// What stands for them in lists and notifications
+    /// Text to show for them in lists and notifications
     #[arg(long, value_name = "TEXT", default_value = "")]
     preview: String,
 }
@@ -44,17 +44,17 @@ impl Row for SentRow {
     }
 }
 
-/// A message that another one sends on.
+/// One message inside a forwarded bundle.
 #[derive(Serialize)]
 pub struct ForwardedRow {
     sender: String,
     sent_at: String,
     kind: String,
-    /// Its text, or what stands for its content.
+    /// Its text, or the preview of other content.
     says: String,
 }
 
-/// Runs it.
+/// Runs the command.
 pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let from = conversation_id(&args.conversation)?;
     let seqs: Vec<SeqId> = args.seqs.into_iter().map(SeqId).collect();
@@ -65,13 +65,13 @@ pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result
     printer.list(&[SentRow { conversation: to.to_string(), seq_id: place.0 }])
 }
 
-/// The messages that a record sends on; none for every other.
+/// Returns the messages that a record forwards. Empty for other kinds of record.
 pub fn forwarded(record: &Record) -> Vec<ForwardedMessage> {
     let is_merged = record.kind == RecordKind::MERGED;
     is_merged.then(|| Forwarded::decode(&record.content[..]).ok()).flatten().unwrap_or_default().messages
 }
 
-/// The same with names.
+/// Converts forwarded messages to output rows with sender names.
 pub fn rows(messages: Vec<ForwardedMessage>, names: &Names) -> Vec<ForwardedRow> {
     let row = |message: ForwardedMessage| ForwardedRow {
         sender: names.of(UserId(message.sender)),
@@ -85,7 +85,7 @@ pub fn rows(messages: Vec<ForwardedMessage>, names: &Names) -> Vec<ForwardedRow>
     messages.into_iter().map(row).collect()
 }
 
-/// The same in words.
+/// Formats forwarded messages as one line.
 pub fn words(rows: &[ForwardedRow]) -> String {
     let said = rows.iter().map(|row| match row.says.is_empty() {
         true => format!("{}: ({})", row.sender, row.kind),

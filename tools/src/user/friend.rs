@@ -1,4 +1,4 @@
-//! `skein friend`: friends, requests, who is blocked; who may write and see is beside it.
+//! `skein friend`: friends, friend requests and blocking. Privacy settings are in `policy`.
 
 use clap::Subcommand;
 use gateway::client::{Connection, Contact, FriendStep, Friendship, WantedContacts};
@@ -12,7 +12,7 @@ use super::{log_time, policy};
 use crate::exit::Failure;
 use crate::output::{Globals, Printer, Row};
 
-/// What to do.
+/// Manage friends, friend requests and blocked users
 #[derive(Subcommand, Debug)]
 #[command(after_help = "Examples:\n  \
     skein friend request bob --greeting 'we met at the lake'\n  \
@@ -21,71 +21,71 @@ use crate::output::{Globals, Printer, Row};
     skein friend tag bob lake work\n  \
     skein friend list --tag lake")]
 pub enum Command {
-    /// List friends, open requests and who is blocked
+    /// List friends, pending requests and blocked users
     List {
-        /// Only those with this tag
+        /// Only contacts with this tag
         #[arg(long, value_name = "TAG", default_value = "")]
         tag: String,
-        /// Only those that are starred
+        /// Only starred contacts
         #[arg(long)]
         starred: bool,
     },
-    /// Ask for friendship
+    /// Send a friend request
     Request {
-        /// Whom
+        /// The user's name
         name: String,
-        /// What to say with it
+        /// Message to include with the request
         #[arg(long, value_name = "TEXT", default_value = "")]
         greeting: String,
     },
-    /// Accept a request
+    /// Accept a friend request
     Accept {
-        /// Whose
+        /// The user who sent it
         name: String,
     },
-    /// Reject a request
+    /// Reject a friend request
     Reject {
-        /// Whose
+        /// The user who sent it
         name: String,
     },
-    /// Take a request back
+    /// Withdraw a friend request
     Withdraw {
-        /// To whom it was
+        /// The user you sent it to
         name: String,
     },
-    /// End a friendship, for both
+    /// End a friendship for both sides
     Remove {
-        /// With whom
+        /// The friend's name
         name: String,
     },
-    /// Star somebody who matters
+    /// Star a contact
     Star {
-        /// Whom
+        /// The user's name
         name: String,
     },
-    /// Star somebody no more
+    /// Remove a contact's star
     Unstar {
-        /// Whom
+        /// The user's name
         name: String,
     },
-    /// Sort somebody under these tags and no others, for yourself
+    /// Replace your private tags for a contact
     Tag {
-        /// Whom
+        /// The user's name
         name: String,
-        /// The tags; none: not any more
+        /// The new tags; omit to remove all
         tags: Vec<String>,
     },
-    /// Let somebody neither write nor ask for anything
+    /// Block a user from sending you messages and requests
     Block {
-        /// Whom
+        /// The user's name
         name: String,
     },
-    /// Block somebody no more
+    /// Unblock a user
     Unblock {
-        /// Whom
+        /// The user's name
         name: String,
     },
-    /// Say who may write to you, and who sees whether you are there
+    /// Set who may message you and who sees your presence
     Policy(policy::Args),
 }
 
@@ -119,7 +119,7 @@ impl Row for ContactRow {
     }
 }
 
-/// Runs it.
+/// Runs the command.
 pub async fn run(command: Command, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let signed = Identity::of(globals)?.connect().await?;
     let connection = &signed.connection;

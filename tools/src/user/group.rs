@@ -1,4 +1,4 @@
-//! `skein group`: groups and who is in them.
+//! `skein group`: groups and their members.
 
 use clap::Subcommand;
 use gateway::client::{Connection, Group, Member, MessageClock};
@@ -13,24 +13,24 @@ use super::{group_confirm, group_link};
 use crate::exit::Failure;
 use crate::output::{Globals, Printer, Row};
 
-/// Members asked for at a time.
+/// Members per request.
 const PAGE: u32 = 500;
-/// Users named in one change; more are several changes.
+/// Maximum users per membership change. Longer lists are split.
 const USERS_A_CHANGE: usize = 500;
 
-/// What to do with a group. ID is the group's id, or its name if you are in only one of that name.
+/// Manage groups. ID is a group's id, or its name if that is unique among your groups.
 #[derive(Subcommand, Debug)]
 #[command(after_help = "Examples:\n  \
     skein group create friends bob carol\n  \
     skein group add friends dave\n  \
     skein group members friends -o json")]
 pub enum Command {
-    /// Create a group; its id is printed
+    /// Create a group and print its id
     #[command(after_help = "Examples:\n  skein group create friends bob carol\n  skein group create notes -o plain")]
     Create {
         /// The group's name
         name: String,
-        /// Its first members besides you
+        /// Initial members besides you
         #[arg(value_name = "MEMBER")]
         members: Vec<String>,
     },
@@ -43,28 +43,28 @@ pub enum Command {
     /// Leave a group
     #[command(after_help = "Examples:\n  skein group leave friends")]
     Leave {
-        /// Which
+        /// The group's id or name
         #[arg(value_name = "ID")]
         group: String,
     },
-    /// Show what a group says, and who waits to get in
+    /// Show a group's settings and pending members
     #[command(after_help = "Examples:\n  skein group show friends -o json")]
     Show {
-        /// Which
+        /// The group's id or name
         #[arg(value_name = "ID")]
         group: String,
     },
-    /// Make a link by which others join; it is printed, and shown to nobody again
+    /// Create and print an invite link; it is shown only once
     #[command(after_help = "Examples:\n  skein group link friends --for 2d --uses 10")]
     Link(group_link::Make),
-    /// Say that you have read what a group announces
+    /// Confirm that you have read a group's announcement
     #[command(after_help = "Examples:\n  skein group confirm friends")]
     Confirm {
-        /// Which
+        /// The group's id or name
         #[arg(value_name = "ID")]
         group: String,
     },
-    /// List who has read what a group announces, and has said so; for owner and admins
+    /// List who has confirmed the announcement (owner and admins only)
     #[command(after_help = "Examples:\n  skein group confirmed friends --without")]
     Confirmed(group_confirm::Confirmed),
     #[command(flatten)]
@@ -72,7 +72,7 @@ pub enum Command {
     /// List a group's members
     #[command(after_help = "Examples:\n  skein group members friends -o plain")]
     Members {
-        /// Of which
+        /// The group's id or name
         #[arg(value_name = "ID")]
         group: String,
     },
@@ -81,7 +81,7 @@ pub enum Command {
 #[derive(Serialize)]
 struct GroupRow {
     conversation: String,
-    /// The record of the change; 0: nothing changed.
+    /// The record of the change, or 0 if nothing changed.
     seq_id: u64,
     changed: Vec<String>,
 }
@@ -98,7 +98,7 @@ impl Row for GroupRow {
 struct MemberRow {
     name: String,
     user: String,
-    /// What they are called in this group, if not as everywhere.
+    /// The member's nickname in this group, if any.
     nickname: String,
     role: &'static str,
     join_seq: u64,
@@ -113,7 +113,7 @@ impl Row for MemberRow {
     }
 }
 
-/// Runs it.
+/// Runs the command.
 pub async fn run(command: Command, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let identity = Identity::of(globals)?;
     let signed = identity.connect().await?;

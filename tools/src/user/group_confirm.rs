@@ -1,4 +1,4 @@
-//! `skein group confirm|confirmed`: who has read what a group announces.
+//! `skein group confirm|confirmed`: read confirmations of a group's announcement.
 
 use clap::Args;
 use logstore::id::{ConversationId, UserId};
@@ -10,16 +10,16 @@ use super::target::find_group;
 use crate::exit::Failure;
 use crate::output::{Printer, Row};
 
-/// Users asked for at a time.
+/// Users per request.
 const PAGE: u32 = 500;
 
-/// Of whom to tell.
+/// Arguments of `skein group confirmed`.
 #[derive(Args, Debug)]
 pub struct Confirmed {
-    /// In which group
+    /// The group's id or name
     #[arg(value_name = "ID")]
     group: String,
-    /// Those who have not
+    /// List the members who have not confirmed
     #[arg(long)]
     without: bool,
 }
@@ -38,7 +38,7 @@ impl Row for UserRow {
     }
 }
 
-/// Confirms what is announced now.
+/// Confirms the current announcement.
 pub async fn confirm(signed: &Signed, group: ConversationId) -> Result<(), Failure> {
     let announced = signed.connection.group(group).await?.announced;
     Ok(signed.connection.confirm_announcement(group, announced).await?)

@@ -1,4 +1,4 @@
-//! `skein group set|announce|role|...`: what a group says, who may do what in it, who gets in, and its end.
+//! `skein group set|announce|role|...`: group settings, roles, admission and dissolution.
 
 use std::time::Duration;
 
@@ -16,127 +16,129 @@ use super::target::{find_group, id_of, ids_of};
 use crate::exit::Failure;
 use crate::output::{Printer, Row};
 
-/// What to change of a group beside its members.
+/// Group changes other than adding and removing members.
 #[derive(Subcommand, Debug)]
 pub enum Command {
-    /// Change a group's name, how it presents itself, and its rules
+    /// Change a group's name, description and rules
     #[command(
         after_help = "Examples:\n  skein group set friends --name \"old friends\" --joining requested\n  skein group set friends --slow-mode 30s"
     )]
     Set(Set),
-    /// Announce something to all members; without words: nothing any more
+    /// Set or clear a group's announcement
     #[command(after_help = "Examples:\n  skein group announce friends \"we meet at eight\"")]
     Announce {
-        /// In which
+        /// The group's id or name
         #[arg(value_name = "ID")]
         group: String,
-        /// What
+        /// The nickname; omit to clear it
         #[arg(default_value = "")]
         text: String,
     },
-    /// Make members admins, or ordinary members again
+    /// Promote members to admin, or demote them
     #[command(after_help = "Examples:\n  skein group role friends admin bob")]
     Role {
-        /// In which
+        /// The group's id or name
         #[arg(value_name = "ID")]
         group: String,
-        /// What they are from now on
+        /// The new role
         role: RoleName,
-        /// Whom
+        /// The users' names
         #[arg(value_name = "NAME", required = true)]
         names: Vec<String>,
     },
-    /// Give a group to another member; you stay as an admin
+    /// Transfer ownership to another member; you become an admin
     #[command(after_help = "Examples:\n  skein group transfer friends bob")]
     Transfer {
-        /// Which
+        /// The group's id or name
         #[arg(value_name = "ID")]
         group: String,
-        /// To whom
+        /// The new owner
         name: String,
     },
-    /// Let a member, or all but owner and admins, not write for a time
+    /// Temporarily mute a member, or everyone but the owner and admins
     #[command(after_help = "Examples:\n  skein group mute friends bob --for 1h\n  skein group mute friends --for 0s")]
     Mute {
-        /// In which
+        /// The group's id or name
         #[arg(value_name = "ID")]
         group: String,
-        /// Whom; left out: all
+        /// The member to mute; omit for everyone
         name: Option<String>,
-        /// For how long; 0s: they may write again
+        /// Duration of the mute; 0s unmutes
         #[arg(long = "for", value_name = "TIME", value_parser = humantime::parse_duration)]
         lasts: Duration,
     },
-    /// Be called something else in a group; without a nickname: as everywhere
+    /// Set or clear a nickname in a group
     #[command(
         after_help = "Examples:\n  skein group nickname friends Bobby\n  skein group nickname friends --of dave Davy"
     )]
     Nickname {
-        /// In which
+        /// The group's id or name
         #[arg(value_name = "ID")]
         group: String,
-        /// What
+        /// The nickname; omit to clear it
         #[arg(default_value = "")]
         nickname: String,
-        /// Who, if not you: owner and admins say it of others
+        /// Set this member's nickname instead of yours (owner and admins only)
         #[arg(long, value_name = "NAME")]
         of: Option<String>,
     },
-    /// Keep a message in sight of all members
+    /// Pin a message for all members
     #[command(after_help = "Examples:\n  skein group pin friends 7")]
     Pin(Which),
-    /// Keep a message in sight no more
+    /// Unpin a message
     #[command(after_help = "Examples:\n  skein group unpin friends 7")]
     Unpin(Which),
-    /// Invite people, who join if they like
+    /// Invite users, who may accept or decline
     #[command(after_help = "Examples:\n  skein group invite friends dave")]
     Invite(Whom),
-    /// Join a group, or ask to; by a link of it at once
+    /// Join a group or ask to join; an invite link admits you at once
     #[command(after_help = "Examples:\n  skein group join 80000000000000000000000000000001")]
     Join {
-        /// Which
+        /// The group's id or an invite link
         #[arg(value_name = "ID|LINK")]
         group: String,
     },
-    /// Have a link let in nobody any more
+    /// Revoke an invite link
     #[command(after_help = "Examples:\n  skein group unlink friends 4b3f5a0e-96d1-0c54-7a55-1f0e2b8f7c11")]
     Unlink {
-        /// Of which group
+        /// The group's id or name
         #[arg(value_name = "ID")]
         group: String,
-        /// Which, by its id in `skein group show`
+        /// The link's id, as `skein group show` prints it
         #[arg(value_name = "LINK_ID")]
         link: Uuid,
     },
-    /// Decline an invitation, or take back that you asked to join
+    /// Decline an invitation, or withdraw your request to join
     #[command(after_help = "Examples:\n  skein group decline 80000000000000000000000000000001")]
     Decline {
-        /// Which
+        /// The group's id or name
         #[arg(value_name = "ID")]
         group: String,
     },
-    /// Let people in who have asked
+    /// Approve requests to join
     #[command(after_help = "Examples:\n  skein group approve friends dave")]
     Approve(Whom),
-    /// Refuse people who have asked, or take back their invitations
+    /// Reject requests to join, or withdraw invitations
     #[command(after_help = "Examples:\n  skein group reject friends dave")]
     Reject(Whom),
-    /// End a group: nobody is a member any more, and what was said stays readable to who was
+    /// Dissolve a group
+    ///
+    /// All members are removed. Former members can still read its history.
     #[command(after_help = "Examples:\n  skein group dissolve friends")]
     Dissolve {
-        /// Which
+        /// The group's id or name
         #[arg(value_name = "ID")]
         group: String,
     },
 }
 
-/// Which group, and whom.
+/// A group and some users.
 #[derive(Args, Debug)]
 pub struct Whom {
-    /// The group
+    /// The group's id or name
     #[arg(value_name = "ID")]
     pub group: String,
-    /// Whom
+    /// The users' names
     #[arg(value_name = "NAME", required = true)]
     pub names: Vec<String>,
 }
@@ -144,65 +146,65 @@ pub struct Whom {
 /// A message of a group.
 #[derive(Args, Debug)]
 pub struct Which {
-    /// The group
+    /// The group's id or name
     #[arg(value_name = "ID")]
     group: String,
-    /// The message, by its place
+    /// The message's seq_id
     seq: u64,
 }
 
-/// What changes; what is left out stays.
+/// Settings to change. Omitted ones keep their values.
 #[derive(Args, Debug)]
 pub struct Set {
-    /// Which
+    /// The group's id or name
     #[arg(value_name = "ID")]
     group: String,
-    /// Its name
+    /// New name
     #[arg(long)]
     name: Option<String>,
-    /// What clients show as its picture
+    /// Picture for clients to display
     #[arg(long)]
     avatar: Option<String>,
-    /// What it is about
+    /// Description of the group
     #[arg(long)]
     description: Option<String>,
-    /// Who may join without being added
+    /// Policy for joining without being added
     #[arg(long)]
     joining: Option<JoiningName>,
-    /// Whether newcomers see what was before
+    /// Whether new members see earlier messages
     #[arg(long, value_name = "BOOL")]
     shows_history: Option<bool>,
-    /// Whether only owner and admins write
+    /// Whether only the owner and admins may post
     #[arg(long, value_name = "BOOL")]
     admins_post: Option<bool>,
-    /// Most members; 0: as many as the server allows
+    /// Maximum number of members; 0 uses the server's limit
     #[arg(long, value_name = "N")]
     members_max: Option<u32>,
-    /// Whether members pin messages, too
+    /// Whether ordinary members may pin messages
     #[arg(long, value_name = "BOOL")]
     members_pin: Option<bool>,
-    /// How long a member waits between two messages; 0s: not at all
+    /// Minimum time between a member's messages; 0s turns it off
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     slow_mode: Option<Duration>,
 }
 
-/// What a member can be made.
+/// Roles that can be assigned.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RoleName {
-    /// Adds, removes, mutes
+    /// May add, remove and mute members
     Admin,
-    /// Writes
+    /// May post
     Member,
 }
 
-/// Who may join without being added.
+/// Policies for joining without being added.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JoiningName {
-    /// Who is invited
+    /// Invited users only
     Invited,
-    /// Also who asks, once an admin agrees
+    /// Also users who ask to join, once an admin approves
     Requested,
-    /// Everybody
+    /// Anyone
     Open,
 }
 
@@ -278,7 +280,7 @@ struct InfoRow {
     avatar: String,
     description: String,
     announcement: String,
-    /// So many members have said that they have read it.
+    /// Number of members who have confirmed the announcement.
     confirmed: u32,
     owner: String,
     members: u32,
@@ -286,19 +288,19 @@ struct InfoRow {
     shows_history: bool,
     admins_post: bool,
     members_max: u32,
-    /// Between two messages of a member.
+    /// Minimum time between a member's messages.
     slow_seconds: u32,
     members_pin: bool,
-    /// Messages kept in sight, by their places.
+    /// The seq_ids of pinned messages.
     pinned: Vec<u64>,
-    /// By which others join.
+    /// Invite links.
     links: Vec<String>,
     dissolved: bool,
-    /// Until when only owner and admins write.
+    /// Time until which only the owner and admins may post.
     muted_until: String,
     muted: Vec<String>,
     invited: Vec<String>,
-    /// Who asks to join.
+    /// Users who have asked to join.
     asking: Vec<String>,
 }
 
@@ -322,7 +324,7 @@ impl Row for InfoRow {
     }
 }
 
-/// Prints what a group says.
+/// Prints a group's settings.
 pub async fn show(connection: &Connection, group: ConversationId, printer: &mut Printer) -> Result<(), Failure> {
     let info = connection.group(group).await?;
     let mut names = Names::default();

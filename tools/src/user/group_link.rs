@@ -1,4 +1,4 @@
-//! `skein group link|unlink`, and joining by a link.
+//! `skein group link|unlink`: invite links.
 
 use std::time::Duration;
 
@@ -15,25 +15,25 @@ use super::target::find_group;
 use crate::exit::Failure;
 use crate::output::{Printer, Row};
 
-/// Which link to make.
+/// Arguments of `skein group link`.
 #[derive(Args, Debug)]
 pub struct Make {
-    /// To which group
+    /// The group's id or name
     #[arg(value_name = "ID")]
     group: String,
-    /// For how long it is good
+    /// How long the link is valid
     #[arg(long = "for", value_name = "TIME", default_value = "7d", value_parser = humantime::parse_duration)]
     lasts: Duration,
-    /// How many may join by it
+    /// Number of users who may join with it
     #[arg(long, value_name = "N", default_value_t = 1)]
     uses: u32,
 }
 
 #[derive(Serialize)]
 struct LinkRow {
-    /// For those who may join; it is shown only now.
+    /// The link to share. It is shown only once.
     link: String,
-    /// Names it in `skein group show` and `unlink`.
+    /// Identifies the link in `skein group show` and `unlink`.
     id: String,
     until: String,
     uses: u32,
@@ -47,7 +47,7 @@ impl Row for LinkRow {
     }
 }
 
-/// Makes a link, and prints it.
+/// Creates and prints a link.
 pub async fn make(make: Make, signed: &Signed, printer: &mut Printer) -> Result<(), Failure> {
     let Make { group, lasts, uses } = make;
     let group = find_group(&signed.connection, &group).await?;
@@ -56,12 +56,12 @@ pub async fn make(make: Make, signed: &Signed, printer: &mut Printer) -> Result<
     printer.one(&LinkRow { link, id: Uuid::from_u128(id.0).to_string(), until: log_time(until), uses })
 }
 
-/// What a list says of a link.
+/// Formats a link for a list.
 pub fn words(link: &GroupLink) -> String {
     format!("{}: {} more until {}", Uuid::from_u128(link.id.0), link.uses, log_time(link.until))
 }
 
-/// Whether a text is a link, and not a group's id or name.
+/// Whether `text` is a link rather than a group's id or name.
 pub fn is_link(text: &str) -> bool {
     URL_SAFE_NO_PAD.decode(text).is_ok_and(|bytes| bytes.len() == 32)
 }

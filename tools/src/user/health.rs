@@ -1,4 +1,4 @@
-//! `skein health`: a real durable append, timed by the server.
+//! `skein health`: checks a server with a real durable append, which the server times.
 
 use std::time::{Duration, Instant};
 
@@ -27,13 +27,13 @@ struct Health {
     healthy: bool,
     server: String,
     shards: usize,
-    /// One lone durable append, start to ack.
+    /// Latency of a single durable append, from start to ack.
     durable_append_us: u64,
     slowest_shard_us: u64,
     shards_us: Vec<u64>,
-    /// The whole request, seen from here.
+    /// Latency of the whole request, measured by this client.
     round_trip_us: u64,
-    /// What is wrong with shards though they commit.
+    /// Problems reported by shards that still commit.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     troubles: Vec<String>,
 }
@@ -55,7 +55,7 @@ impl Row for Health {
     }
 }
 
-/// Runs it.
+/// Runs the command.
 pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, server) = connect_as(&args.admin, globals).await?;
     let started = Instant::now();

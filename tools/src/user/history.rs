@@ -1,4 +1,4 @@
-//! `skein history`: a conversation's records, page by page.
+//! `skein history`: prints a conversation's records.
 
 use clap::Args as ClapArgs;
 use gateway::client::HistoryQuery;
@@ -10,9 +10,9 @@ use super::target::Target;
 use crate::exit::Failure;
 use crate::output::{Format, Globals, Printer};
 
-/// Records asked for at a time.
+/// Records per request.
 const PAGE: u64 = 500;
-/// Records shown from the newest backwards unless told otherwise.
+/// Default limit with `--newest`.
 const DEFAULT_LIMIT: u64 = 50;
 
 /// Arguments.
@@ -28,18 +28,18 @@ const DEFAULT_LIMIT: u64 = 50;
 pub struct Args {
     #[command(flatten)]
     target: Target,
-    /// First record; with --newest the last one [default: the oldest; with --newest the newest]
+    /// Start at this record [default: the oldest, or with --newest the newest]
     #[arg(long, value_name = "N")]
     from_seq: Option<u64>,
-    /// Most records, in as many pages as it takes [default: all; with --newest 50]
+    /// Maximum number of records [default: all, or with --newest 50]
     #[arg(long, value_name = "K")]
     limit: Option<u64>,
-    /// From the newest backwards
+    /// List from newest to oldest
     #[arg(long)]
     newest: bool,
 }
 
-/// Runs it.
+/// Runs the command.
 pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let identity = Identity::of(globals)?;
     let signed = identity.connect().await?;

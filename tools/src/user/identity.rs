@@ -1,6 +1,6 @@
-//! Who asks: a saved sign-in, or a token from `SKEIN_TOKEN`.
+//! The caller's credentials: a saved profile, or a token from `SKEIN_TOKEN`.
 //!
-//! In this order: `--profile`, `SKEIN_TOKEN`, `SKEIN_PROFILE`, the profile that signed in last.
+//! Order of precedence: `--profile`, `SKEIN_TOKEN`, `SKEIN_PROFILE`, the profile that signed in last.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -20,44 +20,44 @@ use crate::exit::Failure;
 use crate::output::Globals;
 use crate::profile::{Profile, Profiles};
 
-/// Where a server listens unless told otherwise.
+/// Default server address.
 pub const DEFAULT_SERVER: &str = "127.0.0.1:7400";
-/// An access token is exchanged when it has less than this left.
+/// An access token is refreshed when it has less than this time left.
 const EXPIRY_MARGIN_MS: u64 = 30_000;
-/// The environment's token.
+/// Environment variable that holds a token.
 const TOKEN_VARIABLE: &str = "SKEIN_TOKEN";
 
-/// Who asks, and where.
+/// The caller's credentials and server.
 pub struct Identity {
     /// Address of the server.
     pub server: String,
-    /// How to connect.
+    /// Connection options.
     pub options: Options,
-    /// The saved sign-in, if it is one.
+    /// The saved profile, unless a token is used.
     pub saved: Option<Saved>,
     tokens: Arc<dyn TokenSource>,
     device: String,
 }
 
-/// A saved sign-in and where it is saved.
+/// A saved profile and its store.
 #[derive(Clone)]
 pub struct Saved {
-    /// All of them.
+    /// The profile store.
     pub profiles: Profiles,
-    /// Its name.
+    /// The profile's name.
     pub name: String,
 }
 
-/// A connection that has been greeted.
+/// An authenticated connection.
 pub struct Signed {
     /// The connection.
     pub connection: Connection,
-    /// What the server said.
+    /// The server's response to `hello`.
     pub welcome: Welcome,
 }
 
 impl Signed {
-    /// When so long will have passed, by the server's clock; 0 for no time at all.
+    /// Returns the server's time after `lasts` has passed, or 0 for a zero duration.
     pub fn until(&self, lasts: Duration) -> TimeMs {
         if lasts.is_zero() {
             return TimeMs(0);
@@ -68,7 +68,7 @@ impl Signed {
 }
 
 impl Identity {
-    /// Finds out who asks.
+    /// Resolves the credentials from options and environment.
     pub fn of(globals: &Globals) -> Result<Identity, Failure> {
         let named = chosen(globals);
         let token = std::env::var(TOKEN_VARIABLE).ok().filter(|token| !token.is_empty());
@@ -86,7 +86,7 @@ impl Identity {
         Ok(Identity { server, options, saved: None, tokens: Arc::new(token), device })
     }
 
-    /// A saved sign-in, whatever token the environment has; `None`: the one that signed in last.
+    /// Uses a saved profile, ignoring any token in the environment. `None` selects the profile that signed in last.
     pub fn of_profile(globals: &Globals, named: Option<String>) -> Result<Identity, Failure> {
         let profiles = Profiles::of_this_user()?;
         let name = match named {
@@ -104,7 +104,7 @@ impl Identity {
         Ok(Identity { server, options, saved: Some(saved), tokens, device })
     }
 
-    /// Connects and says who asks; nothing is pushed.
+    /// Connects and authenticates, without subscribing to pushes.
     pub async fn connect(&self) -> Result<Signed, Failure> {
         let mut rejected = false;
         loop {
@@ -119,7 +119,7 @@ impl Identity {
         }
     }
 
-    /// What uploads and downloads files: over TLS it trusts whom the connection trusts, too.
+    /// Returns a client for uploads and downloads. Over TLS it also trusts the connection's CA.
     pub fn transfers(&self, globals: &Globals) -> Result<Transfers, Failure> {
         let profile = match &self.saved {
             Some(saved) => saved.profiles.load(&saved.name)?,
@@ -128,13 +128,13 @@ impl Identity {
         Ok(Transfers::new(ca_of(globals, profile.as_ref()).as_deref()).map_err(|why| anyhow!(why))?)
     }
 
-    /// Begins a session as this device.
+    /// Starts a session as this device.
     pub async fn session(&self, options: SessionOptions) -> Result<Session, Failure> {
         let options = SessionOptions { connection: self.options.clone(), device: self.device.clone(), ..options };
         Ok(Session::start(&self.server, options, self.tokens.clone()).await?)
     }
 
-    /// How far this device has been shown what.
+    /// Loads this device's saved sync progress.
     pub fn progress(&self) -> Result<Progress, Failure> {
         match &self.saved {
             Some(saved) => Ok(saved.profiles.progress(&saved.name)?),
@@ -142,7 +142,7 @@ impl Identity {
         }
     }
 
-    /// Notes how far it has; without a saved sign-in there is nowhere to.
+    /// Saves sync progress. Does nothing without a saved profile.
     pub fn save_progress(&self, progress: &Progress) -> Result<(), Failure> {
         match &self.saved {
             Some(saved) => Ok(saved.profiles.save_progress(&saved.name, progress)?),
@@ -151,7 +151,8 @@ impl Identity {
     }
 }
 
-/// Connects as administrator where an admin key is named, else as whoever is signed in; also says where to.
+/// Connects as the administrator if an admin key was given, otherwise as the signed-in user. Also returns the server
+/// address.
 pub async fn connect_as(admin: &AdminArgs, globals: &Globals) -> Result<(Connection, String), Failure> {
     if admin.is_given() {
         return admin::connect(admin, globals).await;
@@ -160,23 +161,23 @@ pub async fn connect_as(admin: &AdminArgs, globals: &Globals) -> Result<(Connect
     Ok((identity.connect().await?.connection, identity.server))
 }
 
-/// The profile that was named, if one was.
+/// Returns the explicitly chosen profile, if any.
 pub fn chosen(globals: &Globals) -> Option<String> {
     globals.profile.clone().filter(|name| !name.is_empty())
 }
 
-/// The server to ask.
+/// Returns the server address: from the options, else the profile, else the default.
 pub fn server_of(globals: &Globals, profile: Option<&Profile>) -> String {
     let named = globals.server.clone().filter(|server| !server.is_empty());
     named.or_else(|| profile.map(|profile| profile.server.clone())).unwrap_or_else(|| DEFAULT_SERVER.into())
 }
 
-/// Whose certificates to trust, if that was said.
+/// Returns the CA file to trust, if one is set.
 fn ca_of(globals: &Globals, profile: Option<&Profile>) -> Option<PathBuf> {
     globals.ca.clone().or_else(|| profile.and_then(|profile| profile.ca.clone()))
 }
 
-/// How to connect to it.
+/// Builds the connection options.
 pub fn connect_options(globals: &Globals, profile: Option<&Profile>) -> Result<Options, Failure> {
     let ca = ca_of(globals, profile);
     let wants_tls = globals.tls || profile.is_some_and(|profile| profile.tls);
@@ -193,7 +194,7 @@ fn not_signed_in() -> anyhow::Error {
     anyhow!("nobody is signed in; type `skein register NAME` or `skein login NAME`, or set {TOKEN_VARIABLE}")
 }
 
-/// Tokens of a saved sign-in, exchanged when they end.
+/// Token source for a saved profile. Refreshes tokens as they expire.
 struct SavedTokens {
     saved: Saved,
     server: String,
@@ -214,7 +215,7 @@ impl SavedTokens {
         }
         let seen = profile.access_token;
         let (profiles, name) = (self.saved.profiles.clone(), self.saved.name.clone());
-        // Another command of the same user may be exchanging them right now.
+        // Another command of the same user may be refreshing the tokens concurrently.
         let lock = tokio::task::spawn_blocking(move || profiles.lock(&name)).await??;
         let mut profile = self.load()?;
         if profile.access_token == seen || !is_fresh(&profile) {

@@ -1,4 +1,4 @@
-//! `skein keep`: how one keeps a conversation for oneself, on all devices. Nobody else sees a difference.
+//! `skein keep`: per-user conversation settings. They apply on all of the user's devices and are invisible to others.
 
 use std::time::Duration;
 
@@ -25,34 +25,34 @@ pub struct Args {
     how: How,
 }
 
-/// How it is kept from now on; what is left out stays as it is.
+/// Settings to change. Omitted ones keep their values.
 #[derive(ClapArgs)]
 #[group(required = true, multiple = true)]
 struct How {
-    /// Whether lists begin with it
+    /// Pin it to the top of your list
     #[arg(long, value_name = "BOOL")]
     pinned: Option<bool>,
-    /// Whether it is put away
+    /// Archive it
     #[arg(long, value_name = "BOOL")]
     archived: Option<bool>,
-    /// Whether it is marked as unread, whatever was read
+    /// Mark it as unread, regardless of your read position
     #[arg(long, value_name = "BOOL")]
     unread: Option<bool>,
-    /// Whether lists leave it out until its next message
+    /// Hide it from your list until its next message
     #[arg(long, value_name = "BOOL")]
     hidden: Option<bool>,
-    /// Mute it for so long; 0s: no longer
+    /// Mute it for this long; 0s unmutes
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     mute_for: Option<Duration>,
-    /// Show nothing up to this seq_id any more
+    /// Clear your view of its history up to this seq_id
     #[arg(long, value_name = "SEQ")]
     clear_upto: Option<u64>,
-    /// Keep what you have begun to write there, until you send something; '': nothing
+    /// Save a draft, which is kept until you send a message; '' clears it
     #[arg(long, value_name = "TEXT")]
     draft: Option<String>,
 }
 
-/// Runs it.
+/// Runs the command.
 pub async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     let signed = Identity::of(globals)?.connect().await?;
     let (connection, conversation) = (&signed.connection, args.target.find(&signed).await?);

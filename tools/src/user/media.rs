@@ -1,6 +1,6 @@
-//! `skein media`: files that messages refer to.
+//! `skein media`: uploads and downloads attachments.
 //!
-//! What always holds: a downloaded file has its name only once all of it is there and is what was uploaded.
+//! Invariant: a downloaded file gets its final name only once it is complete and matches the upload's size and hash.
 
 use std::path::{Path, PathBuf};
 
@@ -19,30 +19,30 @@ use super::target::OptionalTarget;
 use crate::exit::Failure;
 use crate::output::{Globals, Printer, Row};
 
-/// What to do.
+/// Upload and download attachments
 #[derive(Subcommand, Debug)]
 #[command(after_help = "Examples:\n  \
     skein media put duck.png --to bob\n  \
     skein send --to bob --media 46179488366593 'look, a duck'\n  \
     skein media get 46179488366593 --out duck.png --profile bob")]
 pub enum Command {
-    /// Upload a file for a conversation; a message refers to it by the number that is printed
+    /// Upload a file for a conversation and print its id, for use in a message
     Put {
-        /// The file
+        /// File to upload
         #[arg(value_name = "FILE")]
         file: PathBuf,
         #[command(flatten)]
         to: Recipient,
-        /// Its MIME type [default: by the file's name]
+        /// MIME type [default: guessed from the file name]
         #[arg(long = "type", value_name = "TYPE")]
         mime: Option<String>,
     },
-    /// Download what a message refers to
+    /// Download an attachment
     Get {
-        /// Its number
+        /// The attachment's id
         #[arg(value_name = "ID")]
         media: u64,
-        /// Where to; -: standard output
+        /// Output file, or `-` for standard output
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
         #[command(flatten)]
@@ -74,7 +74,7 @@ impl MediaRow {
     }
 }
 
-/// Runs it.
+/// Runs the command.
 pub async fn run(command: Command, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let identity = Identity::of(globals)?;
     let (signed, transfers) = (identity.connect().await?, identity.transfers(globals)?);
@@ -101,7 +101,7 @@ pub async fn run(command: Command, globals: &Globals, printer: &mut Printer) -> 
     }
 }
 
-/// Uploads a file for a conversation; its type goes by its name if none is given.
+/// Uploads a file for a conversation. Without `mime`, the type is guessed from the file name.
 pub async fn upload(
     signed: &Signed,
     transfers: &Transfers,
@@ -146,7 +146,7 @@ fn part_of(file: &Path) -> PathBuf {
     name.into()
 }
 
-/// The kind of a message that refers to these uploads: by the type of the first.
+/// Chooses the kind of a message with these attachments, from the MIME type of the first.
 pub async fn kind_by(connection: &Connection, media: &[u64]) -> Result<RecordKind, Failure> {
     let Some(first) = media.first() else { return Ok(RecordKind::TEXT) };
     let about = connection.get_media(MediaId(*first), None).await?.about;
@@ -158,7 +158,7 @@ pub async fn kind_by(connection: &Connection, media: &[u64]) -> Result<RecordKin
     })
 }
 
-/// What people send most.
+/// Guesses the MIME type of common file extensions.
 fn type_of(name: &str) -> &'static str {
     let ending = name.rsplit_once('.').map(|(_, ending)| ending.to_ascii_lowercase());
     match ending.as_deref().unwrap_or_default() {

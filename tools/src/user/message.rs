@@ -1,4 +1,4 @@
-//! `skein message`: what can be done with a message that was sent.
+//! `skein message`: operations on sent messages.
 
 use std::time::SystemTime;
 
@@ -10,25 +10,25 @@ use super::{changes, conversation_id, forward, recall};
 use crate::exit::Failure;
 use crate::output::{Globals, Printer};
 
-/// The commands.
+/// Edit, react to, forward and recall messages
 #[derive(Subcommand)]
 pub enum Command {
-    /// Recall a message: its content is gone for everybody, its place stays
+    /// Remove a message's content for everyone; its position remains
     #[command(after_help = "Examples:\n  skein message recall 80000000000000000000000000000007 12\n  \
         skein message recall 80000000000000000000000000000007 12 --data-dir ./skein-data   # anybody's, as operator")]
     Recall(recall::Args),
-    /// Give a message of yours new words; what it said before can still be read
+    /// Edit one of your messages; earlier versions stay readable
     #[command(after_help = "Examples:\n  skein message edit 80000000000000000000000000000007 12 see you at nine")]
     Edit(changes::Edit),
-    /// React to a message, or take that back
+    /// Add or remove a reaction
     #[command(after_help = "Examples:\n  skein message react 80000000000000000000000000000007 12 🎉\n  \
         skein message react 80000000000000000000000000000007 12 🎉 --remove")]
     React(changes::React),
-    /// Send messages of a conversation on to another, as one message
+    /// Forward messages to another conversation as one message
     #[command(after_help = "Examples:\n  \
         skein message forward 80000000000000000000000000000007 12 13 15 --to bob --preview 'about the lake'")]
     Forward(forward::Args),
-    /// Show what a message has said, oldest first
+    /// Show the versions of a message, oldest first
     #[command(after_help = "Examples:\n  skein message versions 80000000000000000000000000000007 12")]
     Versions(Place),
     /// Show who has reacted to a message, and with what
@@ -36,7 +36,7 @@ pub enum Command {
     Reactions(Place),
 }
 
-/// Where a message is.
+/// Identifies a message.
 #[derive(Args)]
 pub struct Place {
     /// The conversation's id, as `skein conversations -o json` prints it
@@ -48,13 +48,13 @@ pub struct Place {
 }
 
 impl Place {
-    /// The same, read.
+    /// Parses the conversation id and the seq_id.
     pub fn of(&self) -> Result<(ConversationId, SeqId), Failure> {
         Ok((conversation_id(&self.conversation)?, SeqId(self.seq)))
     }
 }
 
-/// Runs it.
+/// Runs the command.
 pub async fn run(command: Command, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     match command {
         Command::Recall(args) => recall::run(args, globals, printer).await,
@@ -66,7 +66,7 @@ pub async fn run(command: Command, globals: &Globals, printer: &mut Printer) -> 
     }
 }
 
-/// An id for a request, by the server's clock.
+/// Creates a request id from the server's clock.
 pub async fn request_id(connection: &Connection) -> Result<ClientMsgId, Failure> {
     Ok(MessageClock::new(connection.ping().await?, SystemTime::now()).id())
 }

@@ -1,4 +1,4 @@
-//! What a user does by hand: one command a file.
+//! Commands for end users, one per file.
 
 use std::future::Future;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -50,76 +50,80 @@ pub enum Command {
         SKEIN_PASSWORD=correct-horse skein register alice\n  \
         echo correct-horse | skein register bob --password-stdin --profile bob --server 127.0.0.1:7400")]
     Register(account::Register),
-    /// Sign in with a password, or with a token of an issuer that the server trusts; the sign-in is saved as a profile
+    /// Sign in and save the session as a profile
+    ///
+    /// Use a password, or a token from an issuer that the server trusts.
     #[command(after_help = "Examples:\n  \
         skein login alice\n  \
         echo alice-demo | skein login alice --password-stdin --profile work\n  \
         skein login --external-token-stdin < token.jwt")]
     Login(account::Login),
-    /// End a saved sign-in's session, and forget it
+    /// End a profile's session and delete the profile
     #[command(after_help = "Examples:\n  skein logout\n  skein logout --profile work")]
     Logout,
-    /// Say who is signed in
+    /// Show who is signed in
     #[command(after_help = "Examples:\n  skein whoami\n  skein whoami --profile bob -o json")]
     Whoami,
-    /// List saved sign-ins, or make one the default
+    /// List saved profiles, or choose the default
     #[command(after_help = "Examples:\n  skein profiles\n  skein profiles --default bob")]
     Profiles {
-        /// Make this one the default
+        /// Make this profile the default
         #[arg(long, value_name = "NAME")]
         default: Option<String>,
     },
-    /// Send messages: the words given, or each line of standard input
+    /// Send a message, or one message per line of standard input
     Send(send::Args),
-    /// Show messages as they come, first those missed since the last time
+    /// Follow new messages, starting with those missed since the last run
     Tail(tail::Args),
     /// Show a conversation's records
     History(history::Args),
     /// List conversations, pinned ones first, then newest first
     Conversations(conversations::Args),
-    /// Pin, mute, put away, hide or clear a conversation for yourself, or keep a draft
+    /// Pin, mute, archive, hide or clear a conversation, or save a draft
+    ///
+    /// These settings apply only to you.
     Keep(keep::Args),
-    /// Have what is said from now on disappear for everybody, after a time
+    /// Make new messages disappear for everyone after a set time
     Expire(expire::Args),
-    /// Create groups and change who is in them
+    /// Create and manage groups
     Group {
         #[command(subcommand)]
         command: group::Command,
     },
-    /// Make friends, and block who is none
+    /// Manage friends and blocked users
     Friend {
         #[command(subcommand)]
         command: friend::Command,
     },
-    /// Have programs act for accounts of their own
+    /// Manage bots and their API keys
     Bot {
         #[command(subcommand)]
         command: bot::Command,
     },
-    /// Have your devices woken when you are not there
+    /// Register devices for push notifications
     Device {
         #[command(subcommand)]
         command: device::Command,
     },
-    /// Upload files for messages to refer to, and download them
+    /// Upload and download attachments
     Media {
         #[command(subcommand)]
         command: media::Command,
     },
-    /// Edit messages, react to them, send them on, take them back
+    /// Edit, react to, forward and recall messages
     Message {
         #[command(subcommand)]
         command: message::Command,
     },
-    /// Talk: lines typed are sent, messages are shown as they come
+    /// Chat interactively in the terminal
     Chat(chat::Args),
-    /// Perform any operation of the protocol by its name, with JSON; without a name list them all
+    /// Call a protocol operation with JSON, or list all operations
     Call(call::Args),
-    /// Commit something durably on every shard and say how long it took
+    /// Commit a durable write on every shard and report the latency
     Health(health::Args),
 }
 
-/// Runs one.
+/// Runs a command.
 pub fn run(command: Command, globals: &Globals) -> Outcome {
     let mut printer = Printer::new(globals);
     block_on(async {
@@ -148,11 +152,11 @@ pub fn run(command: Command, globals: &Globals) -> Outcome {
     })
 }
 
-/// Runs a command's work to its end.
+/// Runs a command's future to completion on a new runtime.
 pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(work);
-    // A thread that waits for a line on standard input cannot be woken, and must not hold up the end.
+    // A thread blocked on standard input cannot be interrupted, and must not delay the exit.
     runtime.shutdown_background();
     result
 }
@@ -165,13 +169,13 @@ pub fn now_ms() -> u64 {
 /// Unix milliseconds as RFC 3339.
 fn time(ms: u64) -> String {
     match UNIX_EPOCH.checked_add(Duration::from_millis(ms)) {
-        // The formatter knows years up to 9999.
+        // The formatter supports years up to 9999.
         Some(time) if ms < 253_402_300_800_000 => humantime::format_rfc3339_millis(time).to_string(),
         _ => String::new(),
     }
 }
 
-/// The log's time as RFC 3339; empty: none.
+/// Formats a log time as RFC 3339. Returns an empty string for 0.
 pub fn log_time(time: TimeMs) -> String {
     if time.0 == 0 { String::new() } else { self::time(time.0) }
 }

@@ -1,4 +1,4 @@
-//! `skein friend policy`: who may write to oneself, and who sees whether one is there.
+//! `skein friend policy`: privacy settings for incoming messages and presence.
 
 use gateway::client::{Connection, WhoMayWrite, WhoSees};
 use serde::Serialize;
@@ -11,17 +11,17 @@ const WRITERS: [(&str, WhoMayWrite); 3] =
 const VIEWERS: [(&str, WhoSees); 3] =
     [("writers", WhoSees::WhoMayWrite), ("friends", WhoSees::Friends), ("nobody", WhoSees::Nobody)];
 
-/// What is to hold from now on; what is not said stays.
+/// Settings to change. Omitted ones keep their values.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:\n  \
     skein friend policy\n  \
     skein friend policy --write friends\n  \
     skein friend policy --write everyone --presence nobody")]
 pub struct Args {
-    /// Who may write to you
+    /// Who may message you
     #[arg(long, value_name = "WHO", value_parser = WRITERS.map(|(name, _)| name))]
     write: Option<String>,
-    /// Who sees whether you are there: those who may write to you, friends, or nobody
+    /// Who sees your presence: those who may message you, friends, or nobody
     #[arg(long, value_name = "WHO", value_parser = VIEWERS.map(|(name, _)| name))]
     presence: Option<String>,
 }
@@ -40,7 +40,7 @@ impl Row for PolicyRow {
     }
 }
 
-/// Says it, and prints what holds.
+/// Applies the changes and prints the resulting policy.
 pub async fn run(args: Args, connection: &Connection, printer: &mut Printer) -> Result<(), Failure> {
     let (writers, viewers) = (value_of(&WRITERS, args.write), value_of(&VIEWERS, args.presence));
     let (writers, viewers) = connection.set_policy(writers, viewers).await?;

@@ -1,4 +1,4 @@
-//! `skein message recall`: takes the content of a message back.
+//! `skein message recall`: removes a message's content for everyone.
 
 use clap::Args as ClapArgs;
 use serde::Serialize;
@@ -22,7 +22,7 @@ pub struct Args {
 struct RecallRow {
     conversation: String,
     seq_id: u64,
-    /// The record that says so; 0: the content was gone already.
+    /// The recall record, or 0 if the content was already removed.
     recall_seq_id: u64,
 }
 
@@ -35,7 +35,7 @@ impl Row for RecallRow {
     }
 }
 
-/// Runs it.
+/// Runs the command.
 pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let message = args.place.of()?;
     let (connection, _) = connect_as(&args.admin, globals).await?;

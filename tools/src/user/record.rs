@@ -1,4 +1,4 @@
-//! A record as it is printed.
+//! Formats records for output.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -17,15 +17,16 @@ use super::log_time;
 use crate::exit::Failure;
 use crate::output::{Format, Printer, Row, visible};
 
-/// Ids in one look-up.
+/// User ids per lookup request.
 const IDS_A_REQUEST: usize = 256;
 
-/// A record for people and programs.
+/// Output row for one record.
 #[derive(Serialize)]
 pub struct RecordRow {
     conversation: String,
     seq_id: u64,
-    /// "text", "custom", "image", ..., "membership", "recall", "group", "edit", "reacted", or "kind-N" for what this program is too old to know.
+    /// "text", "custom", "image", ..., "membership", "recall", "group", "edit", "reacted", or "kind-N" for a kind that
+    /// this version does not know.
     kind: String,
     server_msg_id: String,
     client_msg_id: String,
@@ -43,54 +44,54 @@ pub struct RecordRow {
     left: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     actor: Option<String>,
-    /// Who owns the group from here on, if its owner has left.
+    /// The group's new owner, if the previous owner left.
     #[serde(skip_serializing_if = "Option::is_none")]
     owner: Option<String>,
-    /// Its content is gone for ever.
+    /// The content was permanently removed.
     #[serde(skip_serializing_if = "is_false")]
     removed: bool,
     /// The message that this record recalls.
     #[serde(skip_serializing_if = "Option::is_none")]
     recalls: Option<u64>,
-    /// What it says of a group, in words.
+    /// Description of a group change.
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<String>,
-    /// What stands for the content where there is little room.
+    /// Short text that stands in for the content.
     #[serde(skip_serializing_if = "String::is_empty")]
     preview: String,
-    /// The message that this one answers.
+    /// The message that this one replies to.
     #[serde(skip_serializing_if = "Option::is_none")]
     reply_to: Option<u64>,
-    /// Whom it calls.
+    /// Mentioned users.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     mentions: Vec<String>,
-    /// It calls every member.
+    /// The message mentions all members.
     #[serde(skip_serializing_if = "is_false")]
     mentions_all: bool,
-    /// Uploads that it refers to.
+    /// Ids of attachments.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     media: Vec<String>,
-    /// Messages that it sends on.
+    /// Forwarded messages.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     forwarded: Vec<ForwardedRow>,
-    /// What a record of the system log tells, in words.
+    /// Description of a system log record.
     #[serde(skip_serializing_if = "Option::is_none")]
     signal: Option<String>,
     /// The message that this record changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     changes: Option<u64>,
-    /// What reactions to that message have come to, in words.
+    /// Description of the change in that message's reactions.
     #[serde(skip_serializing_if = "Option::is_none")]
     reacted: Option<String>,
-    /// How often the message was edited, by the time it was read.
+    /// Number of edits at the time of reading.
     #[serde(skip_serializing_if = "is_none")]
     edits: u32,
     #[serde(skip_serializing_if = "String::is_empty")]
     edited_at: String,
-    /// What it has been reacted with.
+    /// Reactions to the message.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     reactions: Vec<ReactionRow>,
-    /// When it disappears.
+    /// When the message expires.
     #[serde(skip_serializing_if = "String::is_empty")]
     expires_at: String,
 }
@@ -113,7 +114,7 @@ impl From<&ReactionCount> for ReactionRow {
     }
 }
 
-/// What a record tells of reactions; `None` for every other.
+/// Describes a reaction change. Returns `None` for other records.
 fn reacted_words(change: Option<&MessageChange>) -> Option<String> {
     let Some(MessageChange::Reacted { seq_id, by_sender, counts }) = change else { return None };
     let counts = || counts.iter().map(|one| format!("{} {}", one.text, one.count)).collect::<Vec<_>>().join(", ");
@@ -124,7 +125,7 @@ fn reacted_words(change: Option<&MessageChange>) -> Option<String> {
     })
 }
 
-/// What a record of the system log tells; `None` for every other.
+/// Describes a system log record. Returns `None` for other records.
 fn signal_words(record: &Record, names: &Names) -> Option<String> {
     if !matches!(record.kind, RecordKind::SIGNAL | RecordKind::NOTE) {
         return None;
@@ -159,7 +160,7 @@ fn is_zero(number: &u64) -> bool {
 }
 
 impl RecordRow {
-    /// With the names of whom it mentions; [`Names::learn`] them first.
+    /// Builds the row. Call [`Names::learn`] first to resolve the user names in the record.
     pub fn new(record: &Record, names: &Names) -> RecordRow {
         let (change, extras) = (record.membership.as_ref(), &record.extras);
         let text = record.text().map(str::to_owned);
@@ -204,7 +205,7 @@ impl RecordRow {
         }
     }
 
-    /// What it says, for people.
+    /// Returns the content as readable text.
     pub fn words(&self) -> String {
         if self.removed {
             return "(removed)".into();
@@ -230,20 +231,20 @@ impl RecordRow {
         }
     }
 
-    /// What has become of a message, behind what it says.
+    /// Returns a suffix that shows edits and reactions.
     fn became(&self) -> String {
         let edited = if self.edits == 0 { "" } else { " (edited)" };
         let reactions = self.reactions.iter().map(|one| format!(" [{} {}]", one.reaction, one.count));
         format!("{edited}{}", reactions.collect::<String>())
     }
 
-    /// A line of one conversation's history: place, day, time, who, what.
+    /// Formats a history line: seq_id, date, time, sender and content.
     pub fn history_line(&self) -> String {
         let day = self.sent_at.get(..10).unwrap_or("");
         format!("{:>6}  {day} {}", self.seq_id, self.chat_line())
     }
 
-    /// A line of a conversation: time, who, what.
+    /// Formats a chat line: time, sender and content.
     pub fn chat_line(&self) -> String {
         let clock = self.sent_at.get(11..19).unwrap_or("");
         match self.kind.as_str() {
@@ -262,7 +263,7 @@ impl Row for RecordRow {
     }
 }
 
-/// Prints a record that comes with others of any conversation.
+/// Prints a record in a stream that mixes conversations.
 pub fn print(printer: &mut Printer, record: &Record, names: &Names) -> Result<(), Failure> {
     if has_disappeared(record) {
         return Ok(());
@@ -277,14 +278,14 @@ pub fn print(printer: &mut Printer, record: &Record, names: &Names) -> Result<()
     }
 }
 
-/// Names of users, asked of the server once each.
+/// Cache of user names. Each is requested from the server once.
 #[derive(Default)]
 pub struct Names {
     known: HashMap<UserId, String>,
 }
 
 impl Names {
-    /// Asks for the names that records mention and are not known yet.
+    /// Fetches the uncached names of users that appear in `records`.
     pub async fn learn(&mut self, connection: &Connection, records: &[Record]) -> Result<(), Failure> {
         let mut ids = Vec::new();
         for record in records {
@@ -300,7 +301,7 @@ impl Names {
         self.learn_ids(connection, ids).await
     }
 
-    /// Asks for the names of these users that are not known yet.
+    /// Fetches the uncached names of these users.
     pub async fn learn_ids(&mut self, connection: &Connection, mut ids: Vec<UserId>) -> Result<(), Failure> {
         ids.retain(|id| id.0 != 0 && !self.known.contains_key(id));
         ids.sort_unstable();
@@ -309,7 +310,7 @@ impl Names {
             for user in connection.find_users(&[], some).await? {
                 self.known.insert(user.id, user.name);
             }
-            // Whom the server does not know now it is not asked for again.
+            // Cache a placeholder for unknown users, so that they are not requested again.
             for id in some {
                 self.known.entry(*id).or_insert_with(|| format!("user-{id}"));
             }
@@ -337,7 +338,7 @@ pub fn uuid(id: ClientMsgId) -> String {
     Uuid::from_u128(id.0).to_string()
 }
 
-/// Who is named as sender: of a change of members, whoever made it.
+/// Returns the user to show as the sender. For a membership change, that is the actor.
 fn sender(record: &Record) -> UserId {
     match &record.membership {
         Some(change) if record.sender.0 == 0 => change.actor,

@@ -1,7 +1,7 @@
-//! `skein send`: the words given, or each line of standard input.
+//! `skein send`: sends the arguments as one message, or each line of standard input as its own.
 //!
-//! One line is printed a message, in order, once it is durable or refused. A connection that ends is made again and
-//! what was not acknowledged is sent again under the same ids, so that nothing is stored twice.
+//! Prints one line per message, in order, once it is durable or refused. After a lost connection it reconnects and
+//! resends unacknowledged messages with the same ids, so nothing is stored twice.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -28,11 +28,11 @@ use super::{log_time, media};
 use crate::exit::Failure;
 use crate::output::{Globals, Printer, Row};
 
-/// Lines given to the session at a time.
+/// Lines submitted to the session at a time.
 const LINES_A_BATCH: usize = 256;
-/// Longer lines are an error before they are in memory; the server's limit on texts is far below.
+/// Longer lines are rejected before they are buffered. The server's text limit is far lower.
 const LINE_BYTES_MAX: usize = 1 << 20;
-/// Messages whose ack is not printed; beyond, reading waits.
+/// Maximum number of messages whose ack is not yet printed. Input pauses at this limit.
 const UNPRINTED_MAX: usize = 8192;
 
 /// Arguments.
@@ -47,46 +47,46 @@ const UNPRINTED_MAX: usize = 8192;
 pub struct Args {
     #[command(flatten)]
     to: Recipient,
-    /// The message; without it every line of standard input is one
+    /// Message text; if omitted, each line of standard input is sent as a message
     #[arg(value_name = "TEXT")]
     text: Vec<String>,
-    /// Send under this client_msg_id (a UUIDv7), to repeat an attempt whose outcome is unknown
+    /// Use this client_msg_id (a UUIDv7), to retry a send whose outcome is unknown
     #[arg(long, value_name = "UUID", requires = "text")]
     id: Option<Uuid>,
-    /// As an answer to the message with this seq_id
+    /// Reply to the message with this seq_id
     #[arg(long, value_name = "SEQ")]
     reply_to: Option<u64>,
-    /// Calls this user; may be given several times
+    /// Mention this user; may be repeated
     #[arg(long, value_name = "NAME")]
     mention: Vec<String>,
-    /// Calls every member
+    /// Mention all members
     #[arg(long)]
     mention_all: bool,
-    /// Uploads this file and refers to it; may be given several times
+    /// Upload and attach this file; may be repeated
     #[arg(long, value_name = "FILE", conflicts_with = "id")]
     file: Vec<PathBuf>,
-    /// Refers to this upload (`skein media put`); may be given several times
+    /// Attach this earlier upload (`skein media put`); may be repeated
     #[arg(long, value_name = "ID")]
     media: Vec<u64>,
-    /// How long to try again when the connection is lost, or the server takes nothing
+    /// How long to keep retrying while disconnected or while the server accepts nothing
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = humantime::parse_duration)]
     retry_for: Duration,
 }
 
-/// Where to.
+/// The destination of a message.
 #[derive(ClapArgs, Debug)]
 #[group(required = true, multiple = false)]
 pub struct Recipient {
-    /// To this user
+    /// Send to this user
     #[arg(long, value_name = "NAME")]
     to: Option<String>,
-    /// To the group with this id, or of this name if you are in only one of that name
+    /// Send to this group: its id, or its name if that is unique among your groups
     #[arg(long, value_name = "ID")]
     group: Option<String>,
 }
 
 impl Recipient {
-    /// The same as a conversation.
+    /// Converts the recipient to a conversation target.
     pub fn target(&self) -> Target {
         Target { with: self.to.clone(), group: self.group.clone() }
     }
@@ -95,7 +95,7 @@ impl Recipient {
 #[derive(Serialize)]
 struct Ack {
     conversation: String,
-    /// 0: refused.
+    /// 0 if the message was refused.
     seq_id: u64,
     server_msg_id: String,
     client_msg_id: String,
@@ -126,7 +126,7 @@ impl Row for Ack {
     }
 }
 
-/// Runs it.
+/// Runs the command.
 pub async fn run(mut args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let identity = Identity::of(globals)?;
     let signed = identity.connect().await?;
@@ -144,7 +144,7 @@ pub async fn run(mut args: Args, globals: &Globals, printer: &mut Printer) -> Re
     let (queue, unprinted) = mpsc::channel(UNPRINTED_MAX);
     let giving = async {
         let messages = Messages { conversation, kind, extras, sender, queue };
-        // An upload is a message without a word, too.
+        // An attachment without text is also a message.
         if args.text.is_empty() && args.media.is_empty() {
             messages.give_lines(BufReader::with_capacity(64 << 10, tokio::io::stdin())).await
         } else {
@@ -159,7 +159,7 @@ pub async fn run(mut args: Args, globals: &Globals, printer: &mut Printer) -> Re
     }
 }
 
-/// What every message says beside its text.
+/// Builds the mentions, quote, preview and attachments that every message carries.
 async fn extras(args: &Args, connection: &Connection) -> Result<Extras, Failure> {
     let called = users(connection, &args.mention).await?;
     Ok(Extras {
@@ -171,7 +171,7 @@ async fn extras(args: &Args, connection: &Connection) -> Result<Extras, Failure>
     })
 }
 
-/// How many of how many were refused.
+/// Counts of refused and total messages.
 #[derive(Clone, Copy, Default)]
 struct Tally {
     refused: u64,
@@ -185,7 +185,7 @@ fn verdict(tally: Tally) -> Result<(), Failure> {
     }
 }
 
-/// Where messages go, and who prints what becomes of them.
+/// Submits messages to the session and queues their tickets for printing.
 struct Messages {
     conversation: ConversationId,
     kind: RecordKind,
@@ -227,7 +227,7 @@ impl Messages {
             conversation: self.conversation,
             client_msg_id: id.map_or_else(|| clock.id(), |id| ClientMsgId(id.as_u128())),
             kind: self.kind,
-            // Bytes that are not UTF-8 are the server's to refuse, each message for itself.
+            // Leave invalid UTF-8 for the server to refuse, message by message.
             content: Bytes::from(text),
             extras: self.extras.clone(),
         }
@@ -244,13 +244,13 @@ async fn print_acks(
         let settled = match ticket.settle().now_or_never() {
             Some(settled) => settled,
             None => {
-                // What is known is shown before the next is waited for.
+                // Flush known results before waiting for the next.
                 printer.flush()?;
                 ticket.settled().await
             }
         };
         let Ok(outcome) = settled else {
-            // The session is over; why is told by its events.
+            // The session has ended. Its event stream reports the reason.
             return std::future::pending().await;
         };
         tally.messages += 1;
@@ -283,7 +283,7 @@ fn ack(conversation: ConversationId, id: ClientMsgId, outcome: SendOutcome) -> A
     }
 }
 
-/// Tells on stderr how the connection fares; returns when the session is over.
+/// Reports connection events on stderr until the session ends.
 pub async fn say_what_happens(session: &mut Session) -> Failure {
     loop {
         match session.next().await {
@@ -293,7 +293,7 @@ pub async fn say_what_happens(session: &mut Session) -> Failure {
     }
 }
 
-/// Tells on stderr what somebody who waits wants to know.
+/// Prints an event on stderr if it matters to a waiting user.
 pub fn say(event: &Event) {
     match event {
         Event::Offline { error, retry_in } => {
@@ -306,13 +306,13 @@ pub fn say(event: &Event) {
     }
 }
 
-/// Waits for a line, and takes those that are there already; empty: the end.
+/// Waits for one line, then takes any others that are already buffered. Returns no lines at the end of input.
 async fn read_lines(input: &mut (impl AsyncBufRead + Unpin)) -> Result<Vec<Vec<u8>>, Failure> {
     let mut lines = Vec::new();
     while lines.len() < LINES_A_BATCH {
         let Some(line) = read_line(input).await? else { break };
         lines.push(line);
-        // What is buffered can be looked at without waiting only through a poll that is ready.
+        // Poll once: that is the only way to inspect the buffer without waiting.
         let more = input.fill_buf().now_or_never();
         if !matches!(more, Some(Ok(buffer)) if buffer.contains(&b'\n')) {
             break;
@@ -321,7 +321,7 @@ async fn read_lines(input: &mut (impl AsyncBufRead + Unpin)) -> Result<Vec<Vec<u
     Ok(lines)
 }
 
-/// One line without its end; `None`: there are no more.
+/// Reads one line without its newline. Returns `None` at the end of input.
 async fn read_line(input: &mut (impl AsyncBufRead + Unpin)) -> Result<Option<Vec<u8>>, Failure> {
     let mut line = Vec::new();
     loop {

@@ -1,8 +1,8 @@
-//! Ctrl-C and SIGTERM as a future, so that what was shown is noted before the end.
+//! Ctrl-C and SIGTERM as a future, so that commands can save their progress before they exit.
 
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Returns once somebody wants the command to end.
+/// Completes on Ctrl-C or SIGTERM.
 pub async fn asked_to_stop() {
     let Ok(mut terminate) = signal(SignalKind::terminate()) else {
         let _ = tokio::signal::ctrl_c().await;

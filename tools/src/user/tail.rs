@@ -1,7 +1,7 @@
-//! `skein tail`: messages as they come, first those missed since the last time.
+//! `skein tail`: follows new messages, starting with those missed since the last run.
 //!
-//! How far a saved sign-in has been shown what is noted after it was shown: after a kill a record may be shown twice,
-//! never not at all.
+//! A profile's progress is saved after records are printed. After a kill, a record may be shown twice but is never
+//! skipped.
 
 use std::time::Duration;
 
@@ -19,11 +19,11 @@ use super::target::OptionalTarget;
 use crate::exit::Failure;
 use crate::output::{Globals, Printer};
 
-/// Newest records shown of a conversation that was never shown.
+/// Number of recent records shown for a conversation with no saved progress.
 const NEWEST: u64 = 200;
-/// What was shown is noted this often.
+/// Interval between saves of progress.
 const NOTE_EVERY: Duration = Duration::from_millis(500);
-/// How long names are asked for while the server does not answer.
+/// How long name lookups are retried while the server is unreachable.
 const NAMES_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Arguments.
@@ -38,21 +38,21 @@ const NAMES_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Args {
     #[command(flatten)]
     target: OptionalTarget,
-    /// Everything from the first record on, whatever was shown before
+    /// Start at the first record, ignoring saved progress
     #[arg(long, conflicts_with = "new")]
     from_beginning: bool,
-    /// Nothing of what was before
+    /// Show only new records
     #[arg(long)]
     new: bool,
-    /// End after this many records
+    /// Exit after this many records
     #[arg(long, alias = "count", value_name = "N")]
     limit: Option<u64>,
-    /// End when everything that was stored at the start has been shown
+    /// Exit after catching up with the records stored at startup
     #[arg(long)]
     once: bool,
 }
 
-/// Runs it.
+/// Runs the command.
 pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let identity = Identity::of(globals)?;
     let signed = identity.connect().await?;
@@ -75,7 +75,7 @@ pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result
     result.and(noted)
 }
 
-/// Where to begin, and how.
+/// Chooses the backlog mode and the starting progress.
 async fn begin(
     args: &Args,
     only: Option<ConversationId>,
@@ -90,7 +90,7 @@ async fn begin(
         });
     };
     let mut progress = Progress::default();
-    // Asked in any case: nothing would ever come of a conversation that is not one's own.
+    // Always query, to report an error instead of waiting forever on a conversation that the user is not in.
     let head = head_of(conversation, signed).await?;
     if !args.new {
         let last = match (args.from_beginning, saved.last(conversation)) {
@@ -103,7 +103,7 @@ async fn begin(
     Ok((Backlog::Skip, progress))
 }
 
-/// The newest record; 0: there is no such conversation yet (a 1:1 in which nobody has written).
+/// Returns the newest seq_id, or 0 for a 1:1 that does not exist yet because nobody has written in it.
 pub async fn head_of(conversation: ConversationId, signed: &Signed) -> Result<SeqId, Failure> {
     let query = HistoryQuery { conversation, from: SeqId(0), to: SeqId(0), limit: 1, newest_first: true };
     match signed.connection.history(query).await {
@@ -144,7 +144,7 @@ impl Tail<'_> {
         }
     }
 
-    /// Shows events; `true`: that was all that was wanted.
+    /// Prints events. Returns `true` when the command should exit.
     async fn show(&mut self, group: Vec<Event>) -> Result<bool, Failure> {
         let records: Vec<Record> = group.iter().filter_map(|event| self.shown.wanted(event)).cloned().collect();
         self.side.learn(&mut self.names, &records).await?;
@@ -166,7 +166,7 @@ impl Tail<'_> {
         Ok(is_over)
     }
 
-    /// Notes what was shown, here and with the server.
+    /// Saves progress locally and sends delivery receipts.
     async fn note(&mut self) -> Result<(), Failure> {
         if self.shown.dirty_since.take().is_some() && !self.args.new {
             self.side.identity.save_progress(&self.shown.noted)?;
@@ -176,7 +176,7 @@ impl Tail<'_> {
     }
 }
 
-/// What was shown.
+/// Tracks which records were printed.
 struct Shown {
     only: Option<ConversationId>,
     noted: Progress,
@@ -191,7 +191,7 @@ impl Shown {
         }
     }
 
-    /// A tail of one conversation notes only that: the cursor tells of all.
+    /// A tail of one conversation records only that conversation's progress, because the cursor covers all of them.
     fn note(&mut self, event: &Event) {
         match (self.only, self.wanted(event)) {
             (None, _) => self.noted.note(event),
@@ -202,18 +202,19 @@ impl Shown {
     }
 }
 
-/// A second connection for questions: on the session's own, an answer could wait behind events that wait for the answer.
+/// A second connection for requests. On the session's own connection, a response could be stuck behind events that are
+/// waiting for it.
 pub struct Side<'a> {
-    /// Who asks.
+    /// The caller's credentials.
     pub identity: &'a Identity,
-    /// The connection, while it stands.
+    /// The connection, if open.
     pub signed: Option<Signed>,
-    /// What the server has not been told to have been received.
+    /// Delivery receipts not yet sent.
     pub delivered: HashMap<ConversationId, SeqId>,
 }
 
 impl Side<'_> {
-    /// Asks for names, again and again for a while: a restarting server is no reason to show none.
+    /// Looks up names, retrying for a while so that a server restart does not cause a failure.
     pub async fn learn(&mut self, names: &mut Names, records: &[Record]) -> Result<(), Failure> {
         let give_up_at = Instant::now() + NAMES_TIMEOUT;
         loop {
@@ -232,7 +233,7 @@ impl Side<'_> {
         }
     }
 
-    /// Tells the server what was received; it matters to senders only, so that a failure is no failure here.
+    /// Sends delivery receipts. Errors are ignored, because receipts matter only to senders.
     pub async fn tell_delivered(&mut self) {
         if self.delivered.is_empty() {
             return;
@@ -247,7 +248,7 @@ impl Side<'_> {
         }
     }
 
-    /// The connection, made again if it ended.
+    /// Returns the connection, reconnecting if it was closed.
     pub async fn connection(&mut self) -> Result<&Signed, Failure> {
         if self.signed.as_ref().is_none_or(|signed| signed.connection.is_closed()) {
             self.signed = Some(self.identity.connect().await?);

@@ -1,4 +1,4 @@
-//! Which conversation a command is about: the 1:1 with somebody, or a group.
+//! Selects the conversation that a command acts on: a 1:1 or a group.
 
 use anyhow::anyhow;
 use bytes::Bytes;
@@ -10,9 +10,9 @@ use logstore::id::{ConversationId, ConversationName, UserId};
 use super::identity::Signed;
 use crate::exit::Failure;
 
-/// Conversations asked for at a time.
+/// Conversations per request.
 const PAGE: u32 = 200;
-/// Pages looked through for a group's name.
+/// Maximum number of pages searched for a group name.
 const PAGES_MAX: usize = 500;
 
 /// One conversation.
@@ -22,7 +22,7 @@ pub struct Target {
     /// The 1:1 with this user
     #[arg(long, value_name = "NAME")]
     pub with: Option<String>,
-    /// The group with this id (32 hexadecimal digits), or of this name if you are in only one of that name
+    /// The group's id (32 hex digits), or its name if that is unique among your groups
     #[arg(long, value_name = "ID")]
     pub group: Option<String>,
 }
@@ -40,7 +40,7 @@ pub struct OptionalTarget {
 }
 
 impl Target {
-    /// The conversation's id. A 1:1 need not be open for that.
+    /// Returns the conversation's id, without opening a 1:1.
     pub async fn find(&self, signed: &Signed) -> Result<ConversationId, Failure> {
         match (&self.with, &self.group) {
             (Some(name), _) => Ok(direct_with(signed, name).await?),
@@ -49,7 +49,7 @@ impl Target {
         }
     }
 
-    /// The conversation's id; a 1:1 is opened if it is new.
+    /// Returns the conversation's id, opening a 1:1 if it is new.
     pub async fn open(&self, signed: &Signed) -> Result<ConversationId, Failure> {
         match &self.with {
             Some(name) => Ok(signed.connection.open_direct_named(name).await?.conversation),
@@ -66,7 +66,7 @@ impl OptionalTarget {
     }
 }
 
-/// The accounts of these names, in their order.
+/// Looks up accounts by name, in the given order.
 pub async fn users(connection: &Connection, names: &[String]) -> Result<Vec<User>, Failure> {
     let mut found = Vec::with_capacity(names.len());
     for some in names.chunks(256) {
@@ -80,17 +80,17 @@ pub async fn users(connection: &Connection, names: &[String]) -> Result<Vec<User
     Ok(found)
 }
 
-/// Their ids.
+/// Looks up user ids by name.
 pub async fn ids_of(connection: &Connection, names: &[String]) -> Result<Vec<UserId>, Failure> {
     Ok(users(connection, names).await?.into_iter().map(|user| user.id).collect())
 }
 
-/// The account of this name.
+/// Looks up one user id by name.
 pub async fn id_of(connection: &Connection, name: String) -> Result<UserId, Failure> {
     Ok(ids_of(connection, &[name]).await?[0])
 }
 
-/// A group by its id, or by its name if only one of the user's conversations has it.
+/// Finds a group by its id, or by its name if that is unique among the user's conversations.
 pub async fn find_group(connection: &Connection, group: &str) -> Result<ConversationId, Failure> {
     if let Some(id) = parse_id(group) {
         return Ok(id);
@@ -116,14 +116,14 @@ pub async fn find_group(connection: &Connection, group: &str) -> Result<Conversa
     }
 }
 
-/// 32 hexadecimal digits that name a conversation.
+/// Parses a conversation id of 32 hex digits.
 pub fn parse_id(text: &str) -> Option<ConversationId> {
     let is_id = text.len() == 32 && text.bytes().all(|b| b.is_ascii_hexdigit());
     let id = ConversationId(u128::from_str_radix(text, 16).ok().filter(|_| is_id)?);
     id.name().map(|_| id)
 }
 
-/// The same of an argument.
+/// Parses a conversation id argument, or returns a usage error.
 pub fn conversation_id(text: &str) -> Result<ConversationId, Failure> {
     parse_id(text).ok_or_else(|| Failure::Usage(format!("{text:?} is no conversation's id: 32 hexadecimal digits")))
 }

@@ -1,7 +1,7 @@
-//! A process of a crowd: one thread, thousands of connections that attach, receive and check.
+//! One worker process of a crowd: a single thread with thousands of connections that attach, receive and check.
 //!
-//! What always holds: no connection has a large buffer of its own; a record counts for a member once, in its place; what
-//! somebody is told again after coming back is no fault, for cursors may lag behind what was kept.
+//! Invariants: no connection has a large buffer of its own. Each record counts once per member, in order. Redelivery
+//! after a reconnect is not a fault, because a cursor may lag behind what was received.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -30,29 +30,29 @@ use crate::bench::send::plan::{Texts, Window};
 use crate::bench::stamp::Stamp;
 use crate::bench::wire::{Malformed, RecordView, decode, each_record, error_of, parse_step};
 
-/// After the end: without anything new for so long, what is missing is lost.
+/// After sending ends, missing records count as lost once nothing has arrived for this long.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Sockets that are read before the core is offered: even the idle class keeps one for a slice once it has it.
+/// Sockets to read before yielding the CPU. Even an idle-priority thread keeps a core for a whole time slice.
 const READ_IN_A_ROW: usize = 4;
-/// Longest turn.
+/// Maximum wait for an event.
 const TURN: Duration = Duration::from_millis(20);
-/// Between two looks at who connects next, while somebody is to.
+/// Polling interval while members are waiting to connect.
 const DOOR_LOOK: Duration = Duration::from_millis(1);
-/// Everybody says something once in so many beats: a server gives up who is silent for 90 s.
+/// Each member sends a heartbeat once every `BEATS` ticks of `BEAT`. A server closes connections after 90 s of silence.
 const BEAT: Duration = Duration::from_millis(250);
 const BEATS: usize = 80;
-/// How often it is said what has reached everybody.
+/// Minimum interval between reports of how many records have reached every member.
 const THROUGH_SAID: Duration = Duration::from_millis(1);
 
-/// Runs a process: everything it needs comes on stdin.
+/// Runs a worker process. Its plan and orders arrive on stdin.
 pub fn run() -> anyhow::Result<()> {
     let (plan, orders) = listen()?;
-    // Members of a crowd are other machines: that they share the server's cores is to cost nobody else's messages.
+    // Crowd members stand for other machines, so sharing the server's cores must not delay other traffic.
     fanout::run_when_idle();
     Hall::new(plan)?.serve(&orders)
 }
 
-/// Leaves everything as it is until who started this is gone.
+/// Does nothing until the parent process exits.
 fn stand_still(orders: &Receiver<Order>) -> anyhow::Result<()> {
     while orders.recv().is_ok() {}
     Ok(())
@@ -61,19 +61,19 @@ fn stand_still(orders: &Receiver<Order>) -> anyhow::Result<()> {
 struct Hall {
     plan: CrowdPlan,
     tls: Option<Arc<ClientConfig>>,
-    /// Who is on the way over TLS, where to, and what each says first.
+    /// Pending TLS attaches: member, server and hello.
     greeting: Vec<(usize, SocketAddr, proto::Hello)>,
     poller: Poller,
     ready: Vec<usize>,
     members: Vec<Member>,
-    /// What one read brings, whoever's it is.
+    /// Read buffer shared by all connections.
     inbox: Inbox,
-    /// Who is to connect, and when.
+    /// Members waiting to connect, by due time.
     door: BinaryHeap<Reverse<(u64, usize)>>,
     coming: usize,
     at_once: usize,
     arrival: (Latency, Arrival),
-    /// Whoever is disconnected comes back within so many milliseconds; `None`: nobody should be.
+    /// Disconnected members reconnect within this many milliseconds. With `None`, a disconnect is an error.
     back_within_ms: Option<u64>,
     history: Bytes,
     checker: Checker,
@@ -126,7 +126,7 @@ impl Hall {
                 Ok(Order::StopReading) => return stand_still(orders),
                 Ok(order) => self.obey(order)?,
                 Err(TryRecvError::Empty) => {}
-                // Who started this is gone.
+                // The parent process has exited.
                 Err(TryRecvError::Disconnected) => return Ok(()),
             }
             if beaten.elapsed() >= BEAT {
@@ -164,7 +164,7 @@ impl Hall {
                 (self.back_within_ms, self.at_once) = (Some(within_ms), self.members.len().max(1));
             }
             Order::Begin(window) => self.window = Some(window),
-            // Seen by who asked for orders.
+            // Handled in `serve`.
             Order::Finish(_) | Order::StopReading => {}
         }
         Ok(())
@@ -198,7 +198,7 @@ impl Hall {
 
     // ---- coming and going -------------------------------------------------------------------------
 
-    /// Lets in who is due, as long as not too many are on their way.
+    /// Starts the connections that are due, up to the concurrency limit.
     fn open_door(&mut self) -> anyhow::Result<()> {
         self.now_ns = monotonic_ns();
         while self.coming < self.at_once
@@ -206,7 +206,7 @@ impl Hall {
             && due_ns <= self.now_ns
         {
             self.door.pop();
-            // Of a closed loop nobody waits at the door.
+            // In a closed loop, time spent waiting to connect does not count.
             let due_ns = if self.back_within_ms.is_some() { due_ns } else { self.now_ns };
             self.let_in(at, due_ns)?;
             std::thread::yield_now();
@@ -228,7 +228,7 @@ impl Hall {
         Ok(self.poller.watch_writing(link.stream(), at, true)?)
     }
 
-    /// Whoever is on the way over TLS attaches on a thread of its own. All are caught up when this returns.
+    /// Attaches the pending TLS connections, each on its own thread. All are caught up when this returns.
     fn attach_over_tls(&mut self) -> anyhow::Result<()> {
         let greeting = std::mem::take(&mut self.greeting);
         let Some(config) = &self.tls else { return Ok(()) };
@@ -249,7 +249,7 @@ impl Hall {
         servers.get(at % servers.len().max(1)).copied().context("there is no server to connect to")
     }
 
-    /// A member is caught up.
+    /// Records that a member has caught up.
     fn arrive(&mut self, at: usize) -> anyhow::Result<()> {
         let member = &mut self.members[at];
         let Place::Coming(due_ns) = member.place else { return Ok(()) };
@@ -260,7 +260,7 @@ impl Hall {
         self.greet_arrived()
     }
 
-    /// Says who has come, once nobody is on the way.
+    /// Reports the arrivals once no member is still connecting.
     fn greet_arrived(&mut self) -> anyhow::Result<()> {
         if self.coming > 0 || !self.door.is_empty() {
             return Ok(());
@@ -269,7 +269,7 @@ impl Hall {
         say(&Said::Here(Arrival { took: took.counts(), ..arrival }))
     }
 
-    /// A connection has ended: its member comes back if that was foreseen.
+    /// Handles a lost connection. The member reconnects if disconnects are expected.
     fn lose(&mut self, at: usize, error: anyhow::Error) -> anyhow::Result<()> {
         let Some(within_ms) = self.back_within_ms else { return Err(error) };
         self.coming -= usize::from(matches!(self.members[at].place, Place::Coming(_)));
@@ -279,7 +279,7 @@ impl Hall {
         Ok(())
     }
 
-    /// Every so many-th member says that it is there.
+    /// Sends a heartbeat for every `BEATS`-th member.
     fn beat(&mut self, beat: usize) -> anyhow::Result<()> {
         for at in (beat..self.members.len()).step_by(BEATS) {
             let member = &mut self.members[at];

@@ -1,4 +1,4 @@
-//! One of a crowd: a connection, and how far it has been told.
+//! One member of a crowd: its connection and session cursor.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -10,38 +10,38 @@ use gateway::wire::proto;
 use crate::bench::accounts::client_name;
 use crate::bench::link::Link;
 
-/// Connections from one address: an address has some 28,000 ports to connect from.
+/// Connections per source address. Each address has about 28,000 ephemeral ports.
 const FROM_ONE_ADDRESS: usize = 1000;
 
-/// Where a member is.
+/// A member's connection state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Place {
     /// Not connected.
     #[default]
     Away,
-    /// Connecting or attaching, due since then.
+    /// Connecting or attaching, with the time it was due.
     Coming(u64),
     /// Caught up.
     Here,
 }
 
-/// One of a crowd.
+/// A member of a crowd.
 #[derive(Default)]
 pub struct Member {
     /// Its connection.
     pub link: Option<Link>,
-    /// Where it is.
+    /// Its connection state.
     pub place: Place,
     /// Whether something waits to be written.
     pub watching_writes: bool,
-    /// It was told something before, on another connection.
+    /// Whether it has a cursor from an earlier connection.
     pub returns: bool,
     /// The session cursor: (slot, value).
     steps: Vec<(u32, u64)>,
 }
 
 impl Member {
-    /// Begins to connect; `hello` waits until the connection stands.
+    /// Starts connecting. `hello` is buffered until the connection is established.
     pub fn begin(&mut self, server: SocketAddr, number: usize, far: bool, hello: &proto::Hello) -> io::Result<&Link> {
         let mut link = Link::begin(server, source(server, number), far)?;
         link.outbox.put(Operation::Hello, 1, hello);
@@ -49,7 +49,7 @@ impl Member {
         Ok(self.link.insert(link))
     }
 
-    /// Everything up to a step has been told.
+    /// Advances the cursor to a step.
     pub fn told(&mut self, (slot, value): (u32, u64)) {
         match self.steps.iter_mut().find(|(known, _)| *known == slot) {
             Some(step) => step.1 = value,
@@ -57,14 +57,14 @@ impl Member {
         }
     }
 
-    /// The connection is over.
+    /// Closes the connection.
     pub fn leave(&mut self) {
         self.link = None;
         self.place = Place::Away;
         self.returns = !self.steps.is_empty();
     }
 
-    /// What it says first.
+    /// Builds its hello request.
     pub fn hello(&self, token: &str, history: &Bytes) -> proto::Hello {
         let steps = self.steps.iter().map(|&(slot, value)| proto::CursorStep { slot, value }).collect();
         proto::Hello {
@@ -74,14 +74,14 @@ impl Member {
             client: client_name(),
             cursor: self.returns.then(|| proto::Cursor { history: history.clone(), steps }),
             attach: true,
-            // What was said before anybody listened is not asked for: to a large group that would be much.
+            // Do not request messages from before the first attach: for a large group that would be a lot of data.
             bodies: self.returns,
             ..proto::Hello::default()
         }
     }
 }
 
-/// Where connection `number` comes from: one of many addresses of this machine, if the server is on it.
+/// Returns the source address for connection `number`: one of many loopback addresses, if the server is local.
 fn source(server: SocketAddr, number: usize) -> Option<IpAddr> {
     let address = (number / FROM_ONE_ADDRESS) as u32 + 1;
     let ours = Ipv4Addr::from(u32::from(Ipv4Addr::new(127, 1, 0, 0)) + address);

@@ -1,6 +1,6 @@
-//! A crowd: thousands of connections in processes of their own, which attach, receive and check.
+//! A crowd: thousands of connections in worker processes, which attach, receive and check.
 //!
-//! As many processes as their open files ask for. What always holds: every member's every record is checked.
+//! It uses as many processes as the open file limit requires. Every record is checked for every member.
 
 use std::time::{Duration, Instant};
 
@@ -18,14 +18,14 @@ pub mod plan;
 mod tally;
 mod tls;
 
-/// Files a process has open beside its connections.
+/// Descriptors that a process needs besides its connections.
 const OTHER_FILES: usize = 64;
-/// Connects on their way at once, over all processes, unless somebody wants a storm: less than a kernel keeps for a listener by default.
+/// Default number of concurrent connects across all processes; below the kernel's default listen backlog.
 pub const AT_ONCE: usize = 64;
-/// Longest wait for a crowd to arrive, and to have received everything.
+/// Timeout for a crowd to connect, and to receive everything.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Its processes.
+/// The worker processes of a crowd.
 pub struct Crowd {
     halls: Vec<Hall>,
 }
@@ -37,7 +37,7 @@ struct Hall {
 }
 
 impl Crowd {
-    /// Starts the processes, at least so many; nobody connects yet.
+    /// Starts at least `processes` workers, without connecting yet.
     pub fn start(plan: &CrowdPlan, processes: usize) -> anyhow::Result<Crowd> {
         let room = open_files_max().saturating_sub(OTHER_FILES).max(1);
         let each = plan.members.len().div_ceil(processes.max(1)).clamp(1, room);
@@ -50,12 +50,12 @@ impl Crowd {
         Ok(Crowd { halls })
     }
 
-    /// Has the first so many connect who have not yet, and waits until all are caught up.
+    /// Connects those of the first `upto` members that are not connected, and waits until all are caught up.
     pub fn connect(&mut self, upto: usize) -> anyhow::Result<Arrival> {
         self.connect_at_once(upto, AT_ONCE)
     }
 
-    /// The same with so many on their way at once.
+    /// Like `connect`, with `at_once` concurrent connects.
     pub fn connect_at_once(&mut self, upto: usize, at_once: usize) -> anyhow::Result<Arrival> {
         let (mut left, processes) = (upto, self.halls.len());
         for hall in &mut self.halls {
@@ -70,17 +70,17 @@ impl Crowd {
         Ok(all)
     }
 
-    /// Everybody disconnects.
+    /// Disconnects all members.
     pub fn leave(&mut self) -> anyhow::Result<()> {
         self.tell(&Order::Leave)
     }
 
-    /// Gives all processes an order.
+    /// Sends an order to all workers.
     pub fn tell(&mut self, order: &Order) -> anyhow::Result<()> {
         self.halls.iter_mut().try_for_each(|hall| hall.half.tell(order))
     }
 
-    /// Waits until so many have come back.
+    /// Waits until `members` members have reconnected.
     pub fn come_back(&mut self, members: u64) -> anyhow::Result<Arrival> {
         let (mut all, begun) = (Arrival::default(), Instant::now());
         while all.members < members {
@@ -93,13 +93,13 @@ impl Crowd {
         Ok(all)
     }
 
-    /// How many records have reached everybody.
+    /// Returns how many records have reached every member.
     pub fn through(&mut self) -> u64 {
         self.halls.iter_mut().for_each(|hall| drop(hall.look()));
         self.halls.iter().map(|hall| hall.through).min().unwrap_or(0)
     }
 
-    /// Waits until everybody has so many records, or nothing comes any more.
+    /// Waits until every member has `records` records, or nothing more arrives.
     pub fn finish(mut self, records: u64) -> anyhow::Result<CrowdReport> {
         self.tell(&Order::Finish(records))?;
         let mut all: Option<CrowdReport> = None;
@@ -115,7 +115,7 @@ impl Crowd {
 }
 
 impl Hall {
-    /// Takes what the process has said already; some may have arrived.
+    /// Handles the worker's pending messages and returns any arrivals.
     fn look(&mut self) -> Option<Arrival> {
         let mut arrived = None;
         while let Some(said) = self.half.heard() {

@@ -1,4 +1,4 @@
-//! What a crowd's processes and the one that started them tell each other.
+//! Messages between a crowd's worker processes and their parent.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -10,87 +10,87 @@ use crate::bench::check::Findings;
 use crate::bench::send::plan::Window;
 use crate::bench::wire::Id;
 
-/// Who is in a process, and what they listen to.
+/// A worker's members and the group they listen to.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct CrowdPlan {
-    /// Where they connect, in turn.
+    /// Servers to connect to, round-robin.
     pub servers: Vec<SocketAddr>,
-    /// Who: a connection each.
+    /// The accounts, with one connection each.
     pub members: Vec<Account>,
-    /// How many are in the processes before: source addresses are told by it.
+    /// Number of members in earlier workers, which determines the source addresses.
     pub before: usize,
     /// The group that all are members of, and its head.
     pub group: Option<(Id, u64)>,
-    /// Speak TLS, trusting the certificates in this file.
+    /// If set, connect with TLS and trust the certificates in this file.
     pub ca: Option<PathBuf>,
-    /// Their sockets take no more of what nobody reads than those of a machine far away.
+    /// Limit socket buffers, so that the kernel holds no more unread data than for a remote machine.
     pub far: bool,
 }
 
-/// What the processes are told to do.
+/// An order to the workers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Order {
-    /// Connect those who are not here.
+    /// Connect members that are not connected.
     Connect(Arriving),
-    /// Everybody disconnects, and keeps the cursor.
+    /// Disconnect all members, keeping their cursors.
     Leave,
-    /// Whoever is disconnected from now on comes back to these servers, at some moment within so many milliseconds.
+    /// From now on, disconnected members reconnect after a random delay.
     ComeBack {
-        /// Where to.
+        /// The servers to reconnect to.
         servers: Vec<SocketAddr>,
-        /// Each draws a moment.
+        /// Maximum delay, in milliseconds.
         within_ms: u64,
     },
-    /// Nobody reads or says anything from now on; the connections stay open.
+    /// Stop reading and writing, but keep the connections open.
     StopReading,
-    /// Sending begins: figures are taken then.
+    /// Sending starts. Measure during this window.
     Begin(Window),
-    /// Sending is over: everybody is to have so many records, and then reports.
+    /// Sending has ended. Report once every member has this many records.
     Finish(u64),
 }
 
-/// How many connect, and how.
+/// Parameters of a `Connect` order.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Arriving {
-    /// So many are here then.
+    /// Number of members to be connected afterwards.
     pub upto: usize,
-    /// At most so many on their way between connect and caught up.
+    /// Maximum number of members between connect and caught up at any time.
     pub at_once: usize,
 }
 
-/// What the processes say.
+/// A message from a worker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Said {
-    /// Everybody who was to connect is caught up.
+    /// All members that were told to connect are caught up.
     Here(Arrival),
-    /// So many records have reached everybody in this process.
+    /// This many records have reached every member of the worker.
     Through(u64),
-    /// The end.
+    /// The final report.
     Report(CrowdReport),
 }
 
-/// Some who have connected.
+/// Statistics of members that have connected.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Arrival {
-    /// How many.
+    /// Their number.
     pub members: u64,
     /// When the last one was caught up, on the machine's monotonic clock.
     pub last_ns: u64,
-    /// From the moment each was due to connect until it was caught up: (ns, how many).
+    /// Histogram of the time from when each was due to connect until it was caught up: (ns, count).
     pub took: Vec<(u64, u64)>,
 }
 
-/// What a process found and measured.
+/// A worker's findings and measurements.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct CrowdReport {
-    /// Of the checker; a member's message counts as one.
+    /// The checker's counts, with each message counted once per member.
     pub findings: Findings,
-    /// Records told again to somebody who came back: allowed.
+    /// Records redelivered after a reconnect, which is allowed.
     pub repeated: u64,
-    /// Received inside the window.
+    /// Deliveries received inside the window.
     pub in_window: u64,
-    /// Due until received, of those due in the window: (ns, how many).
+    /// Histogram of due-to-received latency for messages due in the window: (ns, count).
     pub receive: Vec<(u64, u64)>,
-    /// By record, as far as everybody here has them: when it was due, and when the last one here had it.
+    /// For each record that all members have: when it was due, and when the last member received it.
     pub last: Vec<(u64, u64)>,
 }

@@ -1,8 +1,8 @@
-//! How many have each record of a group, and when the last one got it.
+//! Tracks how many members have received each record of a group, and when the last one did.
 
 use super::plan::{Arrival, CrowdReport};
 
-/// A record that comes so far behind the first one is none of this run.
+/// A record this far past the first cannot belong to this run.
 const RECORDS_MAX: u64 = 1 << 24;
 
 /// One record.
@@ -21,12 +21,12 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// For so many members.
+    /// Creates a tally for `members` members.
     pub fn new(members: usize) -> Tally {
         Tally { members, told: Vec::new(), through: 0 }
     }
 
-    /// A member has the record that is so many behind the head before the run.
+    /// Records that a member received the record `place` positions after the group's initial head.
     pub fn take(&mut self, place: u64, due_ns: u64, now_ns: u64) {
         if !(1..RECORDS_MAX).contains(&place) {
             return;
@@ -42,19 +42,19 @@ impl Tally {
         }
     }
 
-    /// So many of the first records have reached everybody.
+    /// Returns the length of the prefix of records that every member has received.
     pub fn through(&self) -> u64 {
         self.through as u64
     }
 
-    /// (due, last received) of those.
+    /// Returns (due, last received) for each record in that prefix.
     pub fn last(&self) -> Vec<(u64, u64)> {
         self.told[..self.through].iter().map(|told| (told.due_ns, told.last_ns)).collect()
     }
 }
 
 impl CrowdReport {
-    /// Adds what another process found.
+    /// Merges in another worker's report.
     pub fn add(&mut self, other: CrowdReport) {
         let (all, some) = (&mut self.findings, other.findings);
         all.received += some.received;
@@ -73,7 +73,7 @@ impl CrowdReport {
 }
 
 impl Arrival {
-    /// Adds those of another process.
+    /// Merges in another worker's arrivals.
     pub fn add(&mut self, other: Arrival) {
         self.members += other.members;
         self.last_ns = self.last_ns.max(other.last_ns);

@@ -1,7 +1,8 @@
-//! Attaches over TLS, waiting until that is done, and then forgets the keys: the connection stands as long as its socket does.
+//! Performs a blocking attach over TLS and then discards the keys. The connection stays open as long as its socket
+//! does.
 //!
-//! A cipher between socket and inbox would make the generator as dear as the server. What is idle needs none: whoever connects
-//! this way hears nothing any more.
+//! Decrypting all input would make the generator as expensive as the server. An idle connection does not need it, but a
+//! connection opened this way cannot receive anything afterwards.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, TcpStream};
@@ -23,7 +24,8 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 /// Longest wait for the server's next bytes.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Trusts the certificates in a PEM file. Every handshake is a whole one, as of somebody who was never here.
+/// Builds a client configuration that trusts the certificates in a PEM file. Resumption is off, so every handshake is a
+/// full one.
 pub fn trusting(file: &Path) -> anyhow::Result<Arc<ClientConfig>> {
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_file_iter(file)? {
@@ -36,7 +38,7 @@ pub fn trusting(file: &Path) -> anyhow::Result<Arc<ClientConfig>> {
     Ok(Arc::new(config))
 }
 
-/// Says hello over a socket that stands or is about to, and waits until the connection is caught up.
+/// Sends hello on a connected or connecting socket, and waits until the connection is caught up.
 pub fn attach(
     socket: &TcpStream,
     server: IpAddr,

@@ -1,7 +1,7 @@
-//! The floor of a fan-out: a loop that writes the bytes of one delivery to as many sockets, to the same receivers.
+//! Baseline for fan-out: a bare loop that writes one delivery's bytes to the same number of sockets and receivers.
 //!
-//! It speaks the protocol as far as a crowd listens, so that the other side does what it does with a server: reads, parses, checks.
-//! What is left of a server's time to the last member is the server's own.
+//! It implements as much of the protocol as a crowd needs, so that the receivers read, parse and check as they do with
+//! a server. Whatever a server takes beyond this to reach the last member is its own overhead.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -21,10 +21,10 @@ use crate::bench::poll::monotonic_ns;
 use crate::bench::send::plan::{Texts, Window};
 use crate::bench::stamp::Stamp;
 
-/// Messages a second unless fewer are asked for: a loop over 10,000 sockets has some 50 ms of work.
+/// Maximum messages per second. One pass over 10,000 sockets takes about 50 ms.
 const RATE_MAX: f64 = 5.0;
 
-/// Writes for so long to every member of a group, as if the server did.
+/// Writes to every member of a group for `seconds`, in place of the server.
 pub fn measure(group: &Group, rate: Option<f64>, seconds: f64, processes: usize) -> anyhow::Result<CrowdReport> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let mut crowd = Crowd::start(&group.plan(vec![listener.local_addr()?]), processes)?;
@@ -47,7 +47,7 @@ pub fn measure(group: &Group, rate: Option<f64>, seconds: f64, processes: usize)
     crowd.finish(number.into())
 }
 
-/// Takes so many connections, and greets each.
+/// Accepts `members` connections and answers each hello.
 fn accept(listener: &TcpListener, members: usize) -> anyhow::Result<Vec<TcpStream>> {
     let mut greeting = BytesMut::new();
     let (hello, caught_up) = (Operation::Hello.number(), Operation::CaughtUp.number());
@@ -66,7 +66,7 @@ fn accept(listener: &TcpListener, members: usize) -> anyhow::Result<Vec<TcpStrea
     (0..members).map(greet).collect()
 }
 
-/// What a server writes to each member for one message.
+/// Encodes the frame that a server would write to each member for one message.
 fn delivery(group: &Group, stamp: Stamp, text: &[u8]) -> BytesMut {
     let unix = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     let seq_id = group.head + u64::from(stamp.number);

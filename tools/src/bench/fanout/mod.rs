@@ -1,7 +1,7 @@
 //! `skein bench fanout`: one group, thousands of connected members, every delivery checked.
 //!
-//! The writer is in this process, the members in another; before, the same members hear a bare loop that writes the same bytes
-//! to as many sockets. Method: benches/README.md.
+//! The writer runs in this process and the members in another. As a baseline, the same members first receive the same
+//! bytes from a bare loop. See benches/README.md for the method.
 
 use clap::Args as ClapArgs;
 
@@ -21,9 +21,9 @@ mod report;
 mod round;
 mod stalled;
 
-/// Seconds of the bare loop.
+/// Duration of the baseline, in seconds.
 const FLOOR_SECONDS: f64 = 4.0;
-/// Frames on their way when the loop is open: more would only measure the queue.
+/// Maximum frames in flight in an open loop. More would only measure the queue.
 const OPEN_WINDOW: usize = 1024;
 
 /// Arguments.
@@ -35,39 +35,43 @@ const OPEN_WINDOW: usize = 1024;
     skein bench fanout --members 1000 --rate 50 --stalled 10000\n\n\
     Exit code 5: a delivery was lost, repeated, altered or out of order.")]
 pub struct Args {
-    /// Connected members of the group, beside the one who writes
+    /// Number of connected members, not counting the writer
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=99_999))]
     members: u32,
-    /// Messages a second, open loop; or "max": the next one as soon as earlier ones have reached everybody
+    /// Messages per second (open loop), or "max" to send as fast as messages reach every member
     #[arg(long, default_value = "5")]
     rate: String,
-    /// Seconds measured
+    /// Seconds to measure
     #[arg(long, default_value_t = 10.0)]
     seconds: f64,
-    /// Seconds of load before
+    /// Seconds of warm-up load
     #[arg(long, default_value_t = 2.0)]
     warmup: f64,
-    /// Messages that have not reached everybody yet, with --rate max
+    /// With --rate max, the most messages that may not have reached every member yet
     #[arg(long, default_value_t = 32)]
     window: usize,
-    /// Processes that receive: more than one is worth it where there are many cores
+    /// Number of receiver processes; more than one helps on machines with many cores
     #[arg(long, default_value_t = 1)]
     receivers: usize,
-    /// Messages a second between two, on other connections: afterwards, in turns alone and beside the group
+    /// Afterwards, measure 1:1 traffic at this many messages per second
+    ///
+    /// It runs on other connections, alternately alone and alongside the group's load.
     #[arg(long, value_name = "R")]
     beside: Option<f64>,
-    /// Others who connect and then read nothing, while messages for them pile up; the load is measured before that, too
+    /// Add this many members that stop reading while their messages pile up
+    ///
+    /// The load is also measured before they stop.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=99_999))]
     stalled: Option<u32>,
     #[command(flatten)]
     target: TargetArgs,
 }
 
-/// Runs it.
+/// Runs the benchmark.
 pub fn run(args: &Args, globals: &Globals) -> Outcome {
     let load = args.load()?;
     let target = Target::open(&args.target, globals, 1, &args.settings())?;
-    // One that is named has limits of its own.
+    // A server given by address has its own limits.
     if !target.listen.is_empty() && args.connected() as usize > connections_max() {
         return Err(Failure::Usage(format!("a server here takes {} connections, no more", connections_max())));
     }
@@ -76,17 +80,17 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
 }
 
 impl Args {
-    /// Members, those who read nothing among them.
+    /// Returns the number of members, including stalled ones.
     fn connected(&self) -> u32 {
         self.members + self.stalled.unwrap_or(0)
     }
 
-    /// Of a server that is started for it.
+    /// Returns the settings for a server that the benchmark starts.
     fn settings(&self) -> Vec<String> {
         // Its owner is a member, too.
         let mut settings = vec![format!("limits.group_members={}", self.connected().max(10_000) + 1)];
         if self.stalled.is_some() {
-            // Who reads and says nothing is to be there until the end.
+            // Stalled and silent connections must stay open until the end.
             settings.extend(["stalled", "idle"].map(|who| format!("limits.{who}_seconds=86400")));
         }
         settings

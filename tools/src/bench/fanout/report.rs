@@ -1,4 +1,4 @@
-//! What a fan-out tells.
+//! Results of the fan-out benchmark.
 
 use serde::Serialize;
 
@@ -13,67 +13,68 @@ use crate::bench::send::sender::Load;
 use crate::bench::told::{Gate, Told};
 use crate::bench::verdict::Verdict;
 
-/// Time to the last member over a bare loop's.
+/// Target for the time to the last member, relative to a bare loop.
 const GATE_OVER_FLOOR: f64 = 2.0;
-/// Deliveries for a second of the server's CPU, as fast as it goes.
+/// Target for deliveries per server CPU second at the maximum rate.
 const GATE_PER_CPU_S: f64 = 500_000.0;
-/// p99 of messages between two, beside over alone.
+/// Target for the 1:1 p99 alongside the group, relative to p99 alone.
 const GATE_BESIDE: f64 = 2.0;
-/// MiB for 10,000 who read nothing: a tenth of what each may have queued by himself.
+/// Memory target in MiB for 10,000 stalled members: a tenth of the sum of their individual queue limits.
 const GATE_STALLED_MIB: f64 = 1024.0;
-/// p99 of who reads beside them, over before. It is not to change: a machine's own noise is as much.
+/// Target for the readers' p99 with stalled members, relative to before. No change is expected; the margin is for
+/// machine noise.
 const GATE_STALLED: f64 = 1.3;
 
-/// The figures of a run.
+/// The results of a run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
     /// Connected members.
     pub members: u32,
-    /// Messages a second asked for; none: as fast as they reach everybody.
+    /// Requested messages per second, or `None` for as fast as they reach every member.
     pub rate: Option<f64>,
-    /// Measured, after warming up.
+    /// Measured duration, excluding warm-up.
     pub seconds: f64,
     /// Durable messages, warm-up included.
     pub sent: u64,
     /// Received and checked, warm-up included.
     pub deliveries: u64,
-    /// Received inside the measured time.
+    /// Deliveries per second during the measured time.
     pub deliveries_per_s: f64,
-    /// The same for a second of the server's CPU, where its process is known.
+    /// Deliveries per server CPU second, if the server's process is known.
     pub deliveries_per_server_cpu_s: Option<f64>,
     /// Due to received by the last member.
     pub last_member_ms: Percentiles,
-    /// Due to received, each member's.
+    /// Due-to-received latency across all members.
     pub receive_ms: Percentiles,
-    /// What was wrong; what is lost counts by member.
+    /// Faults found. Losses are counted per member.
     #[serde(flatten)]
     pub verdict: Verdict,
     /// Bytes of the log's entry for one message.
     pub log_bytes: u64,
     /// The same in a group of two.
     pub log_bytes_of_two: u64,
-    /// A bare loop that writes the same bytes to as many sockets: to the last one.
+    /// Time to the last member for a bare loop that writes the same bytes to as many sockets.
     pub floor_last_member_ms: Percentiles,
-    /// p50 to the last member over the floor's.
+    /// p50 to the last member, relative to that baseline.
     pub over_floor: f64,
-    /// Connect to caught up, when the members came.
+    /// Latency from connect to caught up, when the members connected.
     pub attach_ms: Percentiles,
-    /// Messages between two beside it.
+    /// Results of the concurrent 1:1 load.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub beside: Option<BesideReport>,
-    /// Others who read nothing.
+    /// Results for stalled members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stalled: Option<StalledReport>,
-    /// What it is held against.
+    /// The targets.
     pub gates: Vec<Gate>,
     #[serde(skip)]
     floor_faults: u64,
 }
 
-/// What a run brings together.
+/// The raw measurements of a run.
 pub struct Measured {
     pub load: Load,
-    /// Here, and in a group of two.
+    /// Log bytes per message in this group, and in a group of two.
     pub log_bytes: (u64, u64),
     pub floor: CrowdReport,
     pub round: Round,
@@ -81,7 +82,7 @@ pub struct Measured {
 }
 
 impl Report {
-    /// Of what was measured.
+    /// Computes the results from the measurements.
     pub fn of(args: &Args, measured: Measured) -> Report {
         let Measured { load, log_bytes: (log_bytes, log_bytes_of_two), floor, round, stalled } = measured;
         let (receive_ms, verdict) = (round.receive_ms(), round.verdict());
@@ -113,7 +114,8 @@ impl Report {
         report
     }
 
-    /// A rate that the server sets says nothing about the time to the last member, and one that is given nothing about the most.
+    /// Selects the targets. A run at the maximum rate says nothing about time to the last member, and one at a fixed
+    /// rate nothing about peak throughput.
     fn held_against(&self) -> Vec<Gate> {
         let mut gates =
             vec![Gate::at_most("log bytes of a message", self.log_bytes as f64, self.log_bytes_of_two as f64)];
@@ -166,7 +168,7 @@ impl Told for Report {
     }
 }
 
-/// Of (due, last received): how long it took, for what was due in the window.
+/// Computes latency percentiles from (due, last received) pairs, for messages due in the window.
 fn to_the_last(last: &[(u64, u64)], window: Window) -> Percentiles {
     let mut latency = Latency::new();
     let due = last.iter().filter(|(due_ns, _)| window.holds(*due_ns));

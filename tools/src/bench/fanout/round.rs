@@ -1,4 +1,4 @@
-//! The load once: the members connect, hear every message, and go.
+//! One round of the fan-out load: the members connect, receive every message and disconnect.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -16,24 +16,24 @@ use crate::bench::target::Target;
 use crate::bench::verdict::Verdict;
 use crate::exit::Failure;
 
-/// A turn of the group's has ended when everybody has all of it, or after so long: the checker tells what is missing then.
+/// Timeout for all members to receive a turn's messages. The checker reports whatever is missing after that.
 const THROUGH_WITHIN: Duration = Duration::from_secs(15);
-/// How often that is looked at.
+/// Polling interval for that wait.
 const THROUGH_LOOK: Duration = Duration::from_millis(5);
 
-/// What it brings.
+/// The measurements of a round.
 pub struct Round {
     pub window: Window,
     pub arrival: Arrival,
     pub received: CrowdReport,
-    /// The server's, inside the window.
+    /// Server CPU during the window.
     pub cpu: Option<Cpu>,
     pub beside: Option<BesideReport>,
     pub senders: Senders,
 }
 
 impl Round {
-    /// Has it happen; afterwards the group's head is the last message.
+    /// Runs a round and advances the group's head to the last message.
     pub fn run(
         args: &Args,
         load: Load,
@@ -67,23 +67,23 @@ impl Round {
         Ok(Round { window, arrival, received, cpu, beside, senders })
     }
 
-    /// Due to received, each member's.
+    /// Returns due-to-received latency across all members.
     pub fn receive_ms(&self) -> Percentiles {
         Latency::of(&self.received.receive).percentiles()
     }
 
-    /// Of the group; what is lost counts by member.
+    /// Returns the verdict for the group. Losses are counted per member.
     pub fn verdict(&self) -> Verdict {
         Verdict::of(&self.received.findings, self.senders.counts())
     }
 
-    /// What the checkers found.
+    /// Returns the number of faults that the checkers found.
     pub fn faults(&self) -> u64 {
         self.verdict().faults() + self.beside.as_ref().map_or(0, |beside| beside.faults)
     }
 }
 
-/// Writes to the group until the window closes, and waits until everybody has it all.
+/// Writes to the group until the window closes, then waits until every member has received everything.
 fn write(
     senders: &mut Senders,
     crowd: &mut Crowd,

@@ -1,7 +1,8 @@
-//! Others who read nothing: how much memory they take, and what those notice who read.
+//! Stalled members, who read nothing: measures their memory cost and their effect on members who do read.
 //!
-//! At first they are connected and silent, and the load is measured. Then they stop reading, far more is written to them than is kept for
-//! anybody, they become members of the group, too, and the load is measured again. What always holds: nothing else changes in between.
+//! First they are connected and idle while the load is measured. Then they stop reading, are sent far more than gets
+//! buffered for them, and join the group, and the load is measured again. Nothing else changes between the two
+//! measurements.
 
 use std::time::Duration;
 
@@ -20,39 +21,40 @@ use crate::bench::send::setup::greet;
 use crate::bench::target::Target;
 use crate::exit::Failure;
 
-/// What is written to each: over four times what a kernel keeps of it, and a third of what a server may keep for one connection.
+/// Data sent to each stalled member: over four times what the kernel buffers, and a third of the server's limit per
+/// connection.
 const FILL_MESSAGES: usize = 80;
 const FILL_TEXT_BYTES: usize = 4000;
-/// Before memory is looked at.
+/// Time to settle before sampling memory.
 const REST: Duration = Duration::from_secs(2);
 
-/// Who reads nothing.
+/// The stalled members.
 pub struct Stalled {
-    // Their connections stay open as long as it is there.
+    // Keeps their connections open.
     _crowd: Crowd,
     members: usize,
     resident_bytes: Option<(u64, u64)>,
-    /// Due to received, and what the checker found, before they did.
+    /// Due-to-received latency and fault count before they stalled.
     before: (Percentiles, u64),
 }
 
-/// What is told of them.
+/// Results for stalled members.
 #[derive(Clone, Debug, Serialize)]
 pub struct StalledReport {
-    /// How many.
+    /// Their number.
     members: usize,
-    /// Bytes of the server in memory before they stopped reading, and after; none where its process is not known.
+    /// The server's resident bytes before and after they stopped reading. `None` if its process is unknown.
     resident_bytes: Option<(u64, u64)>,
-    /// The same load before they did: due to received, of those who read.
+    /// The readers' due-to-received latency under the same load, before the stall.
     receive_before_ms: Percentiles,
-    /// p99 of those beside them, over what it was before.
+    /// The readers' p99 during the stall, divided by p99 before it.
     pub ratio: f64,
-    /// What the checker found before.
+    /// Faults found before the stall.
     pub faults: u64,
 }
 
 impl Stalled {
-    /// So many connect, the load comes once, and then they stop reading, members of the group from now on.
+    /// Connects `members` extra users and runs the load once. They then stop reading and join the group.
     pub fn beside(
         target: &Target,
         group: &mut Group,
@@ -79,7 +81,7 @@ impl Stalled {
         Ok(Stalled { _crowd: crowd, members, resident_bytes, before })
     }
 
-    /// With how the load went when they had stopped.
+    /// Builds the report, given the round that ran during the stall.
     pub fn report(self, after: &Round) -> StalledReport {
         let Stalled { members, resident_bytes, before: (receive_before_ms, faults), .. } = self;
         let ratio = after.receive_ms().p99 / receive_before_ms.p99;
@@ -87,7 +89,7 @@ impl Stalled {
     }
 }
 
-/// Writes to all of a group, each message when the one before was given to everybody.
+/// Writes to a group, sending each message once the previous one has been dispatched to all members.
 async fn fill(group: &Group) -> Result<(), Failure> {
     let (writer, clock) = (greet(&group.server, &group.owner).await?, MessageClock::default());
     let (witness, mut pushes) = Connection::connect(&group.server, Options::default()).await?;
@@ -112,19 +114,19 @@ fn tells(push: &Push, seq_id: SeqId) -> bool {
     matches!(push, Push::Deliver { records, .. } if records.iter().any(|record| record.seq_id >= seq_id))
 }
 
-/// Of all these processes together.
+/// Returns the total resident bytes of these processes.
 fn resident(pids: &[u32]) -> Option<u64> {
     let bytes: Option<u64> = pids.iter().map(|pid| resident_bytes(*pid)).sum();
     bytes.filter(|_| !pids.is_empty())
 }
 
 impl StalledReport {
-    /// MiB by which the server has grown.
+    /// Returns the server's memory growth in MiB.
     pub fn grown_mib(&self) -> Option<f64> {
         self.resident_bytes.map(|(before, after)| (after as f64 - before as f64) / f64::from(1u32 << 20))
     }
 
-    /// For people.
+    /// Formats the results as text.
     pub fn words(&self) -> String {
         let grown = self.grown_mib().map_or("an unknown part".into(), |mib| format!("{mib:.0} MiB"));
         let StalledReport { members, receive_before_ms, ratio, .. } = self;

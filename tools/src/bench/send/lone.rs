@@ -1,4 +1,4 @@
-//! A lone send: one message at a time over one connection, nobody else about.
+//! Latency of a lone send: one message at a time over one connection, on an otherwise idle server.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -13,14 +13,14 @@ use crate::bench::latency::{Latency, Percentiles};
 use crate::bench::poll::Poller;
 use crate::bench::wire::{Id, Link, SendAck, decode, error_of};
 
-/// How long it is measured; at most so many sends.
+/// Limits on the duration and on the number of sends.
 const MEASURED: Duration = Duration::from_millis(700);
 const SENDS_MAX: u32 = 5_000;
-/// Not counted: the first are slower.
+/// Number of initial sends to ignore, because they are slower.
 const WARM_UP: u32 = 50;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Send → durable ack, one at a time, in a conversation nobody listens to.
+/// Measures send-to-ack latency, one message at a time, in a conversation without listeners.
 pub fn lone_send(server: SocketAddr, party: &Account, conversation: &Id) -> anyhow::Result<Percentiles> {
     let mut caller = Caller { link: Link::connect(server, TIMEOUT)?, poller: Poller::new()? };
     caller.poller.add(caller.link.stream(), 0)?;
@@ -62,7 +62,7 @@ struct Caller {
 }
 
 impl Caller {
-    /// Writes what is in the outbox and waits for the answer of this id.
+    /// Flushes the outbox and waits for the response with this id.
     fn answer<T>(
         &mut self,
         id: u32,

@@ -1,7 +1,7 @@
-//! `skein bench send`: messages through everything, with the checker on.
+//! `skein bench send`: end-to-end message throughput and latency, with every message checked.
 //!
-//! Half of the connections send from this process, half receive in another; every message is checked there for
-//! order, loss and duplicates. Method and figures: benches/README.md.
+//! Half of the connections send from this process. The other half receive in a second process, which checks every
+//! message for order, loss and duplicates. See benches/README.md for the method and results.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -35,13 +35,13 @@ mod traffic;
 
 pub use receiver::run as run_receiver;
 
-/// Frames of a connection on their way when the loop is closed. Between several nodes a message takes several times as long as on one: with 4
-/// the nodes wait for the clients.
+/// Frames in flight per connection in a closed loop. A message takes several times longer in a cluster than on one
+/// node, so with 4 the nodes would wait for the clients.
 const CLOSED_WINDOW: usize = 8;
-/// And when it is open: more would only measure the queue.
+/// Frames in flight per connection in an open loop. More would only measure the queue.
 const OPEN_WINDOW: usize = 64;
 
-/// What a server counts of its CPU itself, for it is done on threads that do everything else, too.
+/// Stages whose CPU time the server counts itself, because they run on threads shared with other work.
 const STAGES: [&str; 3] = ["apply", "seal", "merge"];
 
 /// Milliseconds between receipts.
@@ -50,17 +50,17 @@ const RECEIPTS_MS: u64 = 100;
 /// A load whose rate does not depend on the server.
 #[derive(Clone, Debug)]
 pub struct OpenLoop {
-    /// Half send, half receive.
+    /// Number of connections; half send and half receive.
     pub connections: usize,
-    /// Messages in a frame.
+    /// Messages per frame.
     pub batch: usize,
-    /// Messages a second over all connections.
+    /// Messages per second across all connections.
     pub rate: f64,
-    /// Seconds measured.
+    /// Seconds to measure.
     pub seconds: f64,
-    /// Seconds of load before.
+    /// Seconds of warm-up load.
     pub warmup: f64,
-    /// Conversations of two.
+    /// Number of two-member conversations.
     pub conversations: usize,
     /// Texts are drawn from this file.
     pub texts: Option<PathBuf>,
@@ -75,41 +75,41 @@ pub struct OpenLoop {
     skein bench send --server 127.0.0.1:7400 --data-dir ./skein-data --rate 10000\n\n\
     Exit code 5: a message was lost, duplicated, altered or out of order.")]
 pub struct Args {
-    /// Connections: half send, half receive
+    /// Number of connections; half send and half receive
     #[arg(long, default_value_t = 16)]
     connections: usize,
-    /// Messages in a frame
+    /// Messages per frame
     #[arg(long, default_value_t = 64)]
     batch: usize,
-    /// Messages a second over all connections, open loop; or "max": closed loop
+    /// Total messages per second (open loop), or "max" for a closed loop
     #[arg(long, default_value = "max")]
     rate: String,
-    /// Seconds measured
+    /// Seconds to measure
     #[arg(long, default_value_t = 5.0)]
     seconds: f64,
-    /// Seconds of load before
+    /// Seconds of warm-up load
     #[arg(long, default_value_t = 1.0)]
     warmup: f64,
-    /// Conversations of two
+    /// Number of two-member conversations
     #[arg(long, default_value_t = 1000)]
     conversations: usize,
-    /// Draw texts from this chat file instead of 200 bytes each
+    /// Take texts from this chat file instead of using 200 bytes each
     #[arg(long, value_name = "FILE")]
     texts: Option<PathBuf>,
-    /// Nodes of the cluster that is started for it, each of which has its part of the connections
+    /// Number of nodes to start; the connections are spread across them
     #[arg(long, default_value_t = 1, value_name = "N")]
     nodes: u16,
-    /// Frames of one connection on their way [default: 8 closed loop, 64 open loop]
+    /// Frames in flight per connection [default: 8 closed loop, 64 open loop]
     #[arg(long)]
     window: Option<usize>,
-    /// Milliseconds between receipts of a receiver; 0: none
+    /// Milliseconds between a receiver's receipts; 0 sends none
     #[arg(long, default_value_t = RECEIPTS_MS)]
     receipts_ms: u64,
     #[command(flatten)]
     target: TargetArgs,
 }
 
-/// Runs it.
+/// Runs the benchmark.
 pub fn run(args: &Args, globals: &Globals) -> Outcome {
     let load = args.load()?;
     let target = Target::open(&args.target, globals, args.nodes, &[])?;
@@ -118,24 +118,24 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     if report.is_clean() { Ok(()) } else { Err(Failure::Mismatch("the checker found faults (see the figures)".into())) }
 }
 
-/// Runs a load on a node of this process; tells, does not print.
+/// Runs a load on a local node and returns the report without printing it.
 pub fn on_node(args: &Args, globals: &Globals, node: &LocalNode) -> Result<Report, Failure> {
     measure(args, args.load()?, &Target::of(globals, node))
 }
 
-/// The same on a cluster of this process.
+/// Like `on_node`, for a local cluster.
 pub fn on_cluster(args: &Args, globals: &Globals, cluster: &LocalCluster) -> Result<Report, Failure> {
     measure(args, args.load()?, &Target::of_all(globals, cluster))
 }
 
 impl Args {
-    /// Frames of 64 as fast as answers come, with the usual receipts.
+    /// A closed loop with frames of 64 and default receipts.
     pub fn closed_loop(connections: usize, seconds: f64, conversations: usize) -> Args {
         let of = OpenLoop { connections, batch: 64, rate: 0.0, seconds, warmup: 1.0, conversations, texts: None };
         Args { rate: "max".into(), ..Args::open_loop(of) }
     }
 
-    /// An open loop with the usual window and receipts.
+    /// An open loop with the default window and receipts.
     pub fn open_loop(of: OpenLoop) -> Args {
         let OpenLoop { connections, batch, rate, seconds, warmup, conversations, texts } = of;
         Args {
@@ -176,9 +176,9 @@ impl Args {
     }
 }
 
-/// The machine and the load at one edge of the window.
+/// A sample of CPU times and metrics at the start or end of the window.
 struct Edge {
-    /// None: it is not known which processes they are.
+    /// `None` if the server's processes are unknown.
     server: Option<Cpu>,
     sender: Cpu,
     receiver: Cpu,

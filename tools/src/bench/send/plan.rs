@@ -1,4 +1,4 @@
-//! What a run consists of: who sends to whom, and which texts. Sender and receiver process share it.
+//! The plan of a run, shared by the sender and receiver processes: conversations and texts.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -11,11 +11,11 @@ use crate::bench::poll::monotonic_ns;
 use crate::bench::wire::Id;
 use crate::replay::Chat;
 
-/// Texts when no file is given: so many different ones, that a text in the wrong place is noticed.
+/// Number of generated texts when no file is given. They differ, so that a misplaced text is detected.
 const TEXTS: usize = 64;
 /// Their length.
 const TEXT_BYTES: usize = 200;
-/// Texts taken from a file.
+/// Maximum number of texts taken from a file.
 const FILE_TEXTS_MAX: usize = 65_536;
 
 /// A conversation of two.
@@ -31,32 +31,32 @@ pub struct Pair {
     pub base_seq: u64,
 }
 
-/// What the receiver process is told at its start.
+/// The receiver process's initial input.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ReceiverPlan {
-    /// Where the servers are: receivers go round them.
+    /// Server addresses, which the receivers use round-robin.
     pub servers: Vec<SocketAddr>,
-    /// Who receives.
+    /// The receivers' accounts.
     pub receivers: Vec<Account>,
     /// All conversations.
     pub pairs: Vec<Pair>,
     /// Texts are drawn from this file.
     pub texts: Option<PathBuf>,
-    /// Milliseconds between receipts; 0: none.
+    /// Milliseconds between receipts; 0 sends none.
     pub receipts_ms: u64,
 }
 
-/// When figures are taken, on the machine's monotonic clock.
+/// The measurement window, on the machine's monotonic clock.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Window {
-    /// From.
+    /// Start, inclusive.
     pub from_ns: u64,
-    /// To.
+    /// End, exclusive.
     pub to_ns: u64,
 }
 
 impl Window {
-    /// So many seconds long, beginning in so many seconds.
+    /// Returns a window of `seconds` that opens `warmup` seconds from now.
     pub fn after(warmup: f64, seconds: f64) -> Window {
         let from_ns = monotonic_ns() + (warmup * 1e9) as u64;
         Window { from_ns, to_ns: from_ns + (seconds * 1e9) as u64 }
@@ -73,14 +73,14 @@ impl Window {
     }
 }
 
-/// What the sender process tells the receiver process, one JSON line each.
+/// An order from the sender process to the receiver process, sent as one JSON line.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Order {
-    /// Sending begins: figures are taken then.
+    /// Sending starts. Measure during this window.
     Begin(Window),
-    /// Each message's time is to be told, not only what they come to.
+    /// Report each message's latency as well as the percentiles.
     KeepEach,
-    /// Sending is over: per conversation, how many were acknowledged and the highest seq_id.
+    /// Sending has ended. Gives each conversation's acknowledged count and highest seq_id.
     Finish(Vec<(u64, u64)>),
 }
 
@@ -88,7 +88,7 @@ pub enum Order {
 pub struct Texts(Vec<Box<[u8]>>);
 
 impl Texts {
-    /// From a chat file, or deterministic ones of 200 printable bytes.
+    /// Loads texts from a chat file, or generates deterministic ones of 200 printable bytes.
     pub fn open(file: Option<&Path>) -> anyhow::Result<Texts> {
         let Some(file) = file else { return Ok(Texts::printable()) };
         let chat = Chat::open(file).with_context(|| file.display().to_string())?;
@@ -106,14 +106,14 @@ impl Texts {
         &self.0[n as usize % self.0.len()]
     }
 
-    /// The longest.
+    /// Returns the length of the longest text.
     pub fn bytes_max(&self) -> usize {
         self.0.iter().map(|text| text.len()).max().unwrap_or(0)
     }
 }
 
-/// Who pairs with whom: conversation i has this sender and receiver. While there are pairs of a sender and a
-/// receiver left, each is used once; `true`: it is used again, so it needs a group.
+/// Assigns a sender and a receiver to each conversation. Every pair is used once before any is reused. The flag is
+/// `true` for a reused pair, which needs a group.
 pub fn pairings(conversations: usize, senders: usize, receivers: usize) -> Vec<(u32, u32, bool)> {
     let pair = |at: usize| {
         let (sender, round) = (at % senders, at / senders);

@@ -1,6 +1,6 @@
-//! The receiving half, a process of its own: connections that receive, check, and report receipts.
+//! The receiver process: its connections receive messages, check them and send receipts.
 //!
-//! Times are the machine's monotonic clock, which both processes share.
+//! Times come from the machine's monotonic clock, which both processes share.
 
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::{Duration, Instant};
@@ -22,27 +22,27 @@ use crate::bench::poll::{Poller, monotonic_ns};
 use crate::bench::stamp::Stamp;
 use crate::bench::wire::{Id, Link, RecordView, decode, each_record, error_of};
 
-/// Longest wait for one connection to stand.
+/// Connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest wait for hello and attach of all.
+/// Timeout for all connections to complete hello and attach.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(60);
-/// After the end: without anything new for so long, what is missing is lost.
+/// After sending ends, missing messages count as lost once nothing has arrived for this long.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Cursors in one request.
+/// Maximum cursors per receipt request.
 const MOVES_MAX: usize = 1000;
-/// Longest turn.
+/// Maximum wait for an event.
 const TURN: Duration = Duration::from_millis(20);
 
-/// What this half says in the end.
+/// The receiver's final report.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ReceiverReport {
-    /// Of the checker.
+    /// The checker's counts.
     pub findings: Findings,
     /// Received inside the window.
     pub received_in_window: u64,
-    /// From the moment a message was due until it was received here; of those due in the window.
+    /// Due-to-received latency of the messages due in the window.
     pub send_to_receive: Percentiles,
-    /// Of each of them, if that was asked for: when it was due, and how long it took, in nanoseconds.
+    /// Due time and latency of each of those messages in nanoseconds, if requested.
     pub each: Vec<(u64, u64)>,
     /// Receipts that were refused.
     pub receipts_refused: u64,
@@ -50,16 +50,16 @@ pub struct ReceiverReport {
     pub frames: u64,
 }
 
-/// What this half says on stdout.
+/// A message that the receiver writes to stdout.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Said {
     /// Every connection is attached.
     Ready,
-    /// The end.
+    /// The final report.
     Report(ReceiverReport),
 }
 
-/// Runs the half: everything it needs comes on stdin.
+/// Runs the receiver. Its plan and orders arrive on stdin.
 pub fn run() -> anyhow::Result<()> {
     let (plan, orders) = listen()?;
     let mut half = Half::connect(plan)?;
@@ -254,7 +254,7 @@ impl Half {
         }
     }
 
-    /// Every conversation received from since the last time is delivered, and read, up to where it is.
+    /// Sends delivered and read receipts for every conversation with new messages since the last call.
     fn send_receipts(&mut self) -> anyhow::Result<()> {
         for at in 0..self.ears.len() {
             let mut dirty = std::mem::take(&mut self.ears[at].dirty);

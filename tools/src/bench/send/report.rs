@@ -1,4 +1,4 @@
-//! What a run prints.
+//! Results of the send benchmark.
 
 use std::collections::BTreeMap;
 
@@ -10,23 +10,23 @@ use crate::bench::latency::Percentiles;
 use crate::bench::machine::Machine;
 use crate::bench::verdict::Verdict;
 
-/// The figures of a run.
+/// The results of a run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// Nodes of the cluster under load, as far as they were started for it.
+    /// Number of nodes under load, if the benchmark started them.
     pub nodes: usize,
     /// Shards of the server under load, if its HTTP address is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shards: Option<usize>,
     /// Connections, half of them sending.
     pub connections: usize,
-    /// Messages in a frame.
+    /// Messages per frame.
     pub batch: usize,
-    /// Messages a second asked for; none: closed loop.
+    /// Requested messages per second, or `None` for a closed loop.
     pub rate: Option<f64>,
-    /// Conversations of two.
+    /// Number of two-member conversations.
     pub conversations: usize,
-    /// Measured, after warming up.
+    /// Measured duration, excluding warm-up.
     pub seconds: f64,
     /// Written, warm-up included.
     pub sent: u64,
@@ -34,90 +34,90 @@ pub struct Report {
     pub acked: u64,
     /// Received, each once, warm-up included.
     pub received: u64,
-    /// What was wrong.
+    /// Faults found.
     #[serde(flatten)]
     pub verdict: Verdict,
-    /// Why the first was refused.
+    /// Reason for the first refusal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_refusal: Option<String>,
-    /// Acknowledged inside the measured time.
+    /// Acks per second during the measured time.
     pub sends_per_s: f64,
-    /// Received inside the measured time.
+    /// Deliveries per second during the measured time.
     pub deliveries_per_s: f64,
     /// Due (closed loop: written) to durable ack.
     pub send_to_durable_ms: Percentiles,
     /// Due (closed loop: written) to received by the other process.
     pub send_to_receive_ms: Percentiles,
-    /// Microseconds of CPU a message.
+    /// CPU microseconds per message.
     pub cpu: CpuReport,
-    /// The journal inside the measured time, where the server tells.
+    /// Journal activity during the measured time, if the server's metrics are available.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub journal: Option<JournalReport>,
-    /// What the machine can do, measured before and after.
+    /// Machine baselines, measured before and after the run.
     pub floors: Floors,
 }
 
-/// Microseconds of CPU a message, by process and thread.
+/// CPU microseconds per message, by process and thread.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct CpuReport {
-    /// Of the server, if it is on this machine and known.
+    /// The server, if its process is local and known.
     pub server_us_per_msg: Option<f64>,
-    /// Of this process.
+    /// This process.
     pub sender_us_per_msg: f64,
-    /// Of the receiving process.
+    /// The receiver process.
     pub receiver_us_per_msg: f64,
     /// The server's threads by name.
     pub server_threads_us_per_msg: BTreeMap<String, f64>,
-    /// Of the server, what these stages took, whatever threads they shared with others.
+    /// The server's stages, regardless of which threads ran them.
     pub server_stages_us_per_msg: BTreeMap<&'static str, f64>,
-    /// The share of the machine's time that its host kept from it meanwhile.
+    /// Share of CPU time that the hypervisor stole during the run.
     pub stolen: f64,
 }
 
-/// What the journal did.
+/// Journal activity.
 #[derive(Clone, Debug, Serialize)]
 pub struct JournalReport {
-    /// Blocks written and synced a second.
+    /// Blocks written and synced per second.
     pub syncs_per_s: f64,
-    /// Bytes of a block, on average.
+    /// Average block size.
     pub block_bytes: f64,
-    /// Messages in a block, on average.
+    /// Average messages per block.
     pub messages_per_sync: f64,
-    /// Time of writing and syncing a block, on average.
+    /// Average time to write and sync a block.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sync_us: Option<f64>,
-    /// How many took how long: single long ones are the disk's, and explain a latency's end.
+    /// Histogram of sync durations. Occasional long ones come from the disk, and explain tail latency.
     pub syncs: Vec<SyncsUpto>,
 }
 
-/// Measured beside the run.
+/// Machine baselines.
 #[derive(Clone, Debug, Serialize)]
 pub struct Floors {
-    /// What everything is made of; before.
+    /// Costs of basic operations, measured before the run.
     pub machine: Machine,
-    /// One page written and synced, alone; before.
+    /// Write and sync of a single page, measured before the run.
     pub page_sync: SyncFloor,
-    /// Blocks of the run's average size; after.
+    /// Write and sync of blocks of the run's average size, measured afterwards.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub block_sync: Option<SyncFloor>,
-    /// A small frame there and back over loopback TCP.
+    /// Round trip of a small frame over loopback TCP.
     pub loopback_us: f64,
-    /// A lone send's durable ack, nobody else about.
+    /// Ack latency of a lone send on an idle server.
     pub lone_send_us: f64,
-    /// Its ratio to (round trip + one page's sync): 1 is the machine's own.
+    /// That latency divided by (round trip + one page sync). 1 means no overhead.
     pub lone_send_ratio: f64,
-    /// The journal's time of a block over the bare loop's: 1 is the machine's own.
+    /// The journal's time per block divided by the bare loop's. 1 means no overhead.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group_commit_ratio: Option<f64>,
 }
 
 impl Report {
-    /// Whether the checker is content.
+    /// Whether the checker found no faults.
     pub fn is_clean(&self) -> bool {
         self.verdict.faults() == 0
     }
 
-    /// For people.
+    /// Formats the results as table rows.
     pub fn table(&self) -> Vec<(&'static str, String)> {
         let rate = self.rate.map_or("as fast as it goes".into(), |rate| format!("{rate:.0}/s asked"));
         let mut rows = vec![

@@ -1,8 +1,7 @@
-//! The sending half: frames leave when they are due, acks are matched and checked.
+//! The sending side: writes frames when they are due, and matches and checks their acks.
 //!
-//! What always holds: a connection's frames leave in the order they were due; after a refusal nothing leaves on that
-//! connection until everything on its way is answered, then a new epoch begins. A refused message is counted, not
-//! repeated.
+//! Invariants: a connection sends frames in due order. After a refusal it sends nothing until all frames in flight are
+//! answered, and then starts a new epoch. A refused message is counted but not retried.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -28,47 +27,47 @@ use crate::user::now_ms;
 
 /// The skew of conversations: the busiest of 1,000 gets one message in nine.
 const ZIPF_EXPONENT: f64 = 0.9;
-/// Longest wait for one connection to stand, and for all to be greeted.
+/// Timeouts for one connect, and for all connections to complete hello.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const GREET_TIMEOUT: Duration = Duration::from_secs(60);
-/// After the end: without an answer for so long, what is unanswered stays so.
+/// After sending ends, stop waiting for acks once none has arrived for this long.
 const PATIENCE: Duration = Duration::from_secs(15);
-/// Frames are not looked for more often than this: a wake-up a frame would cost more than the frame.
+/// Minimum interval between checks for due frames. A wakeup per frame would cost more than the frame.
 const TICK_NS: u64 = 100_000;
-/// How often it is looked what has reached everybody.
+/// Polling interval for how many messages have reached every receiver.
 const THROUGH_LOOK: Duration = Duration::from_millis(1);
-/// Longest turn.
+/// Maximum wait for an event.
 const TURN: Duration = Duration::from_millis(20);
-/// Bytes waiting for the socket; more wait as arrivals.
+/// Maximum bytes buffered for the socket. Further frames stay due.
 const OUTBOX_BYTES_MAX: usize = 512 << 10;
 
-/// How a run sends.
+/// Parameters of the load.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
-    /// Messages in a frame.
+    /// Messages per frame.
     pub batch: usize,
-    /// Messages a second over all connections; `None`: as fast as answers come.
+    /// Messages per second across all connections, or `None` for a closed loop.
     pub rate: Option<f64>,
-    /// Frames of one connection on their way.
+    /// Maximum frames in flight per connection.
     pub window_frames: usize,
 }
 
-/// What the half counted.
+/// The senders' counters.
 #[derive(Default)]
 pub struct Counts {
-    /// Written.
+    /// Messages written.
     pub sent: u64,
-    /// Durable.
+    /// Messages acknowledged as durable.
     pub acked: u64,
-    /// Of them: acknowledged inside the window.
+    /// Those acknowledged inside the window.
     pub acked_in_window: u64,
-    /// Refused, and why the first was.
+    /// Messages refused.
     pub refused: u64,
-    /// Of the first refusal.
+    /// Reason for the first refusal.
     pub first_refusal: Option<String>,
     /// Never answered.
     pub unanswered: u64,
-    /// Acks whose seq_ids do not rise.
+    /// Acks that repeat a conversation's highest seq_id.
     pub order_violations: u64,
     /// Receipts pushed to senders.
     pub receipt_frames: u64,
@@ -84,7 +83,7 @@ struct Mouth {
     link: Link,
     arrivals: Arrivals,
     zipf: Zipf,
-    /// Conversations of this sender; what the Zipf draws from.
+    /// This sender's conversations, which `zipf` draws from.
     conversations: Vec<u32>,
     flights: VecDeque<Flight>,
     spare: Vec<Vec<u32>>,
@@ -118,7 +117,7 @@ pub struct Senders {
 }
 
 impl Senders {
-    /// Connects everybody, going round the servers.
+    /// Connects all senders, assigning servers round-robin.
     pub fn connect(
         servers: &[SocketAddr],
         parties: &[Account],
@@ -197,9 +196,9 @@ impl Senders {
         Ok(())
     }
 
-    /// Sends from now until the window closes, then waits for answers. `at_edges` is called when the window opens and
-    /// when it closes. `through` says how many messages have reached everybody they are for, if a closed loop is to wait for
-    /// that too.
+    /// Sends until the window closes, then waits for the acks. Calls `at_edges` when the window opens and when it
+    /// closes. `through`, if given, returns how many messages have reached all their receivers, and a closed loop waits
+    /// for that too.
     pub fn run(
         &mut self,
         window: Window,
@@ -235,7 +234,7 @@ impl Senders {
         Ok(())
     }
 
-    /// What was counted.
+    /// Returns the counters.
     pub fn counts(&self) -> &Counts {
         &self.counts
     }
@@ -258,7 +257,7 @@ impl Senders {
 
     // ---- writing ----------------------------------------------------------------------------------
 
-    /// Frames that may be written while so many messages are through.
+    /// Returns how many frames may be written, given that `through` messages have reached all receivers.
     fn room(&self, through: u64) -> u64 {
         let batch = self.load.batch as u64;
         let on_their_way = (self.counts.sent - self.counts.refused).saturating_sub(through);
@@ -388,8 +387,8 @@ impl Senders {
             flight.conversations.iter().zip(&ack.seq_ids).filter(|(_, seq_id)| **seq_id != 0)
         {
             let (count, highest) = &mut self.acked[conversation as usize];
-            // Acks of two frames may overtake each other, so only "never the same twice" is certain here; order is
-            // the receivers' to check.
+            // Acks of two frames may be reordered, so only duplicates can be detected here. The receivers check the
+            // order.
             self.counts.order_violations += u64::from(seq_id == *highest);
             (*count, *highest) = (*count + 1, seq_id.max(*highest));
             stored += 1;

@@ -1,4 +1,4 @@
-//! Before the clock starts: accounts, tokens, conversations.
+//! Setup before the measurement: accounts, tokens and conversations.
 
 use std::time::Duration;
 
@@ -14,26 +14,26 @@ use crate::bench::wire::Id;
 use crate::exit::Failure;
 use crate::output::Globals;
 
-/// Conversations being opened at once over one connection.
+/// Conversations opened concurrently per connection.
 const OPENING: usize = 16;
 /// Opening asks two home shards and waits for both.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Who takes part, and in which conversations.
+/// The users and conversations of a run.
 pub struct Cast {
-    /// Where the server is.
+    /// The server's address.
     pub server: String,
-    /// At sending connections.
+    /// Accounts of the sending connections.
     pub senders: Vec<Account>,
-    /// At receiving connections.
+    /// Accounts of the receiving connections.
     pub receivers: Vec<Account>,
-    /// By rank: the busiest first.
+    /// The conversations, busiest first.
     pub pairs: Vec<Pair>,
-    /// For lone sends.
+    /// Account and conversation for lone sends.
     pub lone: (Account, Id),
 }
 
-/// Makes what is missing of it.
+/// Creates any missing accounts and conversations.
 pub async fn prepare(
     admin: &AdminArgs,
     globals: &Globals,
@@ -55,7 +55,7 @@ pub async fn prepare(
     Ok(Cast { server, senders, receivers, pairs, lone: (lone, alone.conversation.to_bytes()) })
 }
 
-/// Opens conversations between these: as many 1:1s as there are pairs, then groups of two.
+/// Opens conversations between senders and receivers: one 1:1 per pair, then groups of two.
 pub async fn open_pairs(
     server: &str,
     senders: &[Account],
@@ -83,7 +83,7 @@ async fn direct(connection: &Connection, peer: UserId) -> Result<(Id, u64), Fail
     Ok((row.conversation.to_bytes(), row.head.0))
 }
 
-/// Who makes many groups waits when he is told to.
+/// Creates a group of two, waiting and retrying when rate limited.
 async fn create(connection: &Connection, peer: UserId) -> Result<(Id, u64), Failure> {
     let request = MessageClock::default().id();
     loop {
@@ -99,7 +99,7 @@ async fn create(connection: &Connection, peer: UserId) -> Result<(Id, u64), Fail
     }
 }
 
-/// A connection for requests only.
+/// Opens an authenticated connection that does not attach.
 pub async fn greet(server: &str, party: &Account) -> Result<Connection, Failure> {
     let options = Options { request_timeout: OPEN_TIMEOUT, ..Options::default() };
     let (connection, _) = Connection::connect(server, options).await?;

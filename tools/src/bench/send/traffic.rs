@@ -1,4 +1,4 @@
-//! Senders here and receivers in the other process, ready to begin.
+//! Coordinates the senders in this process with the receivers in the helper process.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,18 +14,18 @@ use crate::bench::half::Half;
 use crate::bench::target::Target;
 use crate::exit::Failure;
 
-/// Longest wait for the receivers: to attach, and at the end for what is still on its way.
+/// Timeout for the receivers to attach, and at the end to receive what is still in flight.
 const RECEIVERS_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Both halves of a load.
+/// The senders and receivers of a load.
 pub struct Traffic {
-    /// The half in this process.
+    /// The senders, in this process.
     pub senders: Senders,
     other: Half<Said>,
 }
 
 impl Traffic {
-    /// Connects everybody; nothing is sent yet.
+    /// Connects all senders and receivers, without sending yet.
     pub fn open(args: &Args, load: Load, cast: &Cast, servers: &[SocketAddr]) -> anyhow::Result<Traffic> {
         let plan = ReceiverPlan {
             servers: servers.to_vec(),
@@ -41,7 +41,7 @@ impl Traffic {
         Ok(Traffic { senders, other })
     }
 
-    /// The same with accounts and conversations of its own, beside another load on these servers.
+    /// Like `open`, but creates its own accounts and conversations, to run alongside another load.
     pub fn beside(args: &Args, target: &Target, servers: &[SocketAddr]) -> Result<Traffic, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let cast =
@@ -49,12 +49,12 @@ impl Traffic {
         Ok(Traffic::open(args, args.load()?, &cast, servers)?)
     }
 
-    /// The receivers' process.
+    /// Returns the receiver's process id.
     pub fn receiver(&self) -> u32 {
         self.other.pid()
     }
 
-    /// The report is to have each message's time.
+    /// Requests each message's latency in the report.
     pub fn keep_each(&mut self) -> anyhow::Result<()> {
         self.other.tell(&Order::KeepEach)
     }

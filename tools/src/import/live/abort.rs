@@ -1,11 +1,11 @@
-//! `skein import --live --abort`: what an interrupted import has brought of this input is taken out again.
+//! `skein import --live --abort`: removes what an interrupted import of this input has added.
 //!
 //! ```text
-//! input --> verified whole --> how far is each conversation? --> members out --> given up: its records are trimmed
+//! input --> verify --> query each conversation's progress --> remove members --> abandon and trim its records
 //! ```
 //!
-//! What always holds: conversations that are whole stay, and nobody ever saw the others; it can be interrupted and run again. Accounts and
-//! names stay: they are whole by themselves.
+//! Invariants: complete conversations stay, and the others were never visible. The abort can be interrupted and run
+//! again. Accounts and names stay, because each is complete by itself.
 
 use std::fs::File;
 
@@ -20,7 +20,7 @@ use crate::jsonl::verify::Verified;
 use crate::output::{Printer, Row};
 use crate::user::block_on;
 
-/// What was given up.
+/// Summary of an abort.
 #[derive(Serialize)]
 struct Summary {
     import: String,
@@ -42,7 +42,7 @@ impl Row for Summary {
     }
 }
 
-/// Gives up the import of a verified input.
+/// Aborts the import of a verified input.
 pub fn run(input: &mut File, verified: &Verified, target: &Target<'_>, printer: &mut Printer) -> Outcome {
     let import = import_of(verified)?;
     let summary = block_on(async {

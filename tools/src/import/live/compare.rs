@@ -1,6 +1,6 @@
-//! What is there already of what is to be imported, and whether the two go together.
+//! Compares an input with the cluster, to find what is already imported and what conflicts.
 //!
-//! What always holds: it changes nothing; whatever stands in the way is named by its id and name.
+//! The comparison changes nothing. Conflicts are reported by id and name.
 
 use std::fs::File;
 use std::io::{BufReader, Seek};
@@ -27,38 +27,38 @@ use crate::jsonl::value::Hex;
 use crate::jsonl::verify::Verified;
 use crate::log::Progress;
 
-/// Asked about in one request; names are the longest of it.
+/// Limits on the items and bytes of one request. Names are the largest items.
 const ASKED: usize = 500;
 const ASKED_BYTES: usize = 32 << 10;
-/// Contradictions that are named.
+/// Maximum number of conflicts to report.
 const NAMED: usize = 10;
 
-/// What is to be done.
+/// The work that remains.
 #[derive(Default)]
 pub struct Plan {
-    /// Conversations that are there, be it in part: how far.
+    /// Progress of the conversations that are fully or partly imported.
     standing: HashMap<ConversationId, Standing>,
-    /// Accounts that are not there.
+    /// Number of accounts to create.
     pub accounts_new: u64,
-    /// Records that are not there.
+    /// Number of records to send.
     pub records_to_send: u64,
 }
 
 #[derive(Clone, Copy)]
 enum Standing {
-    /// Of this import, up to a record.
+    /// This import has stored the records up to this one.
     Upto(SeqId),
-    /// Of this import, and over.
+    /// This import has finished with the conversation.
     Over,
 }
 
 impl Plan {
-    /// Whether anything is to be done about a conversation.
+    /// Whether a conversation still needs work.
     pub fn is_to_do(&self, conversation: ConversationId) -> bool {
         !matches!(self.standing.get(&conversation), Some(Standing::Over))
     }
 
-    /// Whether a record is not there.
+    /// Whether the cluster lacks a record.
     pub fn lacks(&self, record: &Record) -> bool {
         match self.standing.get(&ConversationId(record.conversation.0)) {
             Some(Standing::Over) => false,
@@ -67,12 +67,12 @@ impl Plan {
         }
     }
 
-    /// Whether a part of a conversation is there.
+    /// Whether a conversation is partly imported.
     pub fn is_unfinished(&self, conversation: ConversationId) -> bool {
         matches!(self.standing.get(&conversation), Some(Standing::Upto(_)))
     }
 
-    /// Of each of those the newest record that is there.
+    /// Returns the newest imported seq_id of each partly imported conversation.
     pub fn unfinished(&self) -> impl Iterator<Item = SeqId> {
         self.standing.values().filter_map(|standing| match standing {
             Standing::Upto(last) => Some(*last),
@@ -80,13 +80,13 @@ impl Plan {
         })
     }
 
-    /// How many conversations are there as a whole.
+    /// Returns the number of complete conversations.
     pub fn there(&self) -> u64 {
         self.standing.values().filter(|standing| matches!(standing, Standing::Over)).count() as u64
     }
 }
 
-/// Reads the whole input once more and asks about everything in it.
+/// Rereads the whole input and checks every item against the cluster.
 pub async fn compare(
     input: &mut File,
     verified: &Verified,
@@ -110,7 +110,7 @@ pub async fn compare(
     asker.finish()
 }
 
-/// How far the import of each conversation is, whatever else is there.
+/// Queries the import progress of each conversation, ignoring conflicts.
 pub async fn standing(
     input: &mut File,
     verified: &Verified,
@@ -134,7 +134,7 @@ fn is_log(conversation: ConversationId) -> bool {
     matches!(conversation.name(), Some(ConversationName::System(_)))
 }
 
-/// What waits to be asked about.
+/// Items waiting for the next request.
 #[derive(Default)]
 struct Asked {
     accounts: Vec<Account>,
@@ -167,7 +167,7 @@ impl<'a> Asker<'a> {
                 self.asked.bytes += name.name.len() + 4;
                 self.asked.names.push(name);
             }
-            // A running cluster tells its users what they are to know itself.
+            // Skip system logs: a running cluster writes its own.
             Line::Conversation(Conversation { conversation: Hex(id), .. }) if is_log(ConversationId(id)) => {
                 self.plan.standing.insert(ConversationId(id), Standing::Over);
             }

@@ -1,12 +1,16 @@
-//! `skein import --live`: an export goes into a running cluster, into conversations that are empty there or not there yet.
+//! `skein import --live`: imports an export into a running cluster, where its conversations must be empty or absent.
 //!
 //! ```text
-//! input --> verified whole --> compared with what is there --> accounts --> conversations, hidden --> records --> all are shown --> relations
+//! input --> verify --> compare --> accounts --> hidden conversations --> records --> reveal --> relations
 //! ```
 //!
-//! What always holds: nothing is sent before the whole input was verified and nothing in it contradicts what is there; every step can be
-//! sent again, so an import that was interrupted is taken up by running it once more; the same input is the same import. Who knows whom
-//! is told last: a home that takes a 1:1 for open does not open it again, so it must not be told of one that may still be given up.
+//! Invariants:
+//!
+//! - Nothing is sent until the whole input is verified and found not to conflict with the cluster.
+//! - Every step is idempotent, and the same input has the same import id. Running an interrupted import again resumes
+//!   it.
+//! - Relations are sent last. A home shard that considers a 1:1 open does not open it again, so it must not learn of
+//!   one that may still be aborted.
 
 use std::fs::File;
 use std::io::{BufReader, Read, Seek};
@@ -34,7 +38,7 @@ mod steps;
 use compare::{Plan, compare};
 use sender::Sender;
 
-/// What was imported.
+/// Summary of a live import.
 #[derive(Serialize)]
 struct Summary {
     import: String,
@@ -76,11 +80,11 @@ impl Row for Summary {
 
 /// The running cluster.
 pub struct Target<'a> {
-    /// How to be its administrator.
+    /// Location of its admin key.
     pub admin: AdminArgs,
-    /// Where it is.
+    /// Its address and connection options.
     pub globals: &'a Globals,
-    /// Whether nothing is to be changed there.
+    /// If set, nothing is changed.
     pub dry_run: bool,
 }
 
@@ -90,7 +94,7 @@ impl Target<'_> {
     }
 }
 
-/// What is imported, in the order in which it is sent.
+/// The input and plan that steps are generated from.
 struct Source<'a> {
     verified: &'a Verified,
     erased: &'a Erased,
@@ -98,7 +102,7 @@ struct Source<'a> {
     plan: &'a Plan,
 }
 
-/// Imports a verified input, without the bodies of what was erased.
+/// Imports a verified input, without the bodies of erased messages.
 pub fn run(
     input: &mut File,
     verified: &Verified,
@@ -128,7 +132,7 @@ pub fn run(
     printer.one(&summary)
 }
 
-/// The same input is the same import.
+/// Derives the import id from the input's hash, so that the same input has the same id.
 fn import_of(verified: &Verified) -> anyhow::Result<ImportId> {
     let digits = verified.end.blake3.get(..32).context("a checksum has 64 digits")?;
     Ok(ImportId(u128::from_str_radix(digits, 16)?))
@@ -150,13 +154,13 @@ async fn send(input: &mut File, source: &Source<'_>, sender: &mut Sender<'_>) ->
         sender.add(step).await?;
     }
     records(input, source, sender).await?;
-    // Only now is anything shown, and all of a shard at once.
+    // Conversations become visible only now, all of a shard's at once.
     let ends = steps::Ends::new(source.import, source.verified, source.plan);
     send_each(input, source, sender, |line| ends.of(line)).await?;
     send_each(input, source, sender, steps::relation).await
 }
 
-/// Sends what single lines before records stand for.
+/// Sends the step, if any, that each line before the records maps to.
 async fn send_each(
     input: &mut File,
     source: &Source<'_>,
@@ -192,7 +196,7 @@ async fn records(input: &mut File, source: &Source<'_>, sender: &mut Sender<'_>)
     sender.flush().await
 }
 
-/// The lines before records.
+/// Reads the head: the lines before the records.
 fn head<'a>(input: &'a mut File, verified: &Verified) -> anyhow::Result<Lines<BufReader<std::io::Take<&'a mut File>>>> {
     input.rewind()?;
     let head = input.take(verified.records_at);
@@ -200,7 +204,7 @@ fn head<'a>(input: &'a mut File, verified: &Verified) -> anyhow::Result<Lines<Bu
 }
 
 fn check_unchanged<R: std::io::BufRead>(lines: &Lines<R>, verified: &Verified) -> anyhow::Result<()> {
-    // Without records the end is at the end of the head.
+    // If there are no records, the end line directly follows the head.
     if lines.hash_before() != verified.head_hash {
         bail!(changed());
     }

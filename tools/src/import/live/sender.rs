@@ -1,31 +1,31 @@
-//! Sends steps, as many at once as a request holds, in order.
+//! Sends import steps in order, batching as many as fit in a request.
 //!
-//! What always holds: a request is sent when the one before it is answered; the first step that is refused ends the import.
+//! Invariants: only one request is in flight. The first refused step ends the import.
 
 use gateway::client::{Connection, IMPORT_BYTES_MAX};
 use sequencer::{Command, Import, encoded_len};
 
 use crate::exit::Failure;
 
-/// Steps on their way.
+/// Buffers steps and sends them in batches.
 pub struct Sender<'a> {
     connection: &'a Connection,
     steps: Vec<Import>,
     bytes: usize,
 }
 
-/// What a step takes of a request.
+/// Returns a step's encoded size.
 pub fn bytes_of(step: &Import) -> usize {
     encoded_len(&Command::Import(Box::new(step.clone())))
 }
 
 impl<'a> Sender<'a> {
-    /// Nothing yet.
+    /// Creates a sender with an empty buffer.
     pub fn new(connection: &'a Connection) -> Sender<'a> {
         Sender { connection, steps: Vec::new(), bytes: 0 }
     }
 
-    /// Adds a step; sends those before it if there is no room for it beside them.
+    /// Adds a step, first flushing the buffer if the step does not fit.
     pub async fn add(&mut self, step: Import) -> Result<(), Failure> {
         let bytes = bytes_of(&step);
         if self.bytes + bytes > IMPORT_BYTES_MAX {
@@ -36,7 +36,7 @@ impl<'a> Sender<'a> {
         Ok(())
     }
 
-    /// Sends what there is and waits until it is in the log.
+    /// Sends the buffered steps and waits until they are in the log.
     pub async fn flush(&mut self) -> Result<(), Failure> {
         let steps = std::mem::take(&mut self.steps);
         self.bytes = 0;

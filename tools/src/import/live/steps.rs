@@ -1,4 +1,4 @@
-//! What lines become: steps of an import.
+//! Converts input lines into import steps.
 
 use std::sync::Arc;
 
@@ -14,31 +14,31 @@ use crate::jsonl::line::Line;
 use crate::jsonl::record::Record;
 use crate::jsonl::verify::Verified;
 
-/// Members of one step: half of what a request holds, for what a member takes is reckoned, not counted, and the row of the longest
-/// (64 intervals) must fit beside.
+/// Size budget for the members in one step. It is half a request, because member sizes are estimates and the largest
+/// row (64 intervals) must still fit.
 const MEMBERS_BYTES: usize = 32 << 10;
-/// What a member takes beside its intervals, and an interval.
+/// Estimated size of a member without its intervals, and of one interval.
 const MEMBER_BYTES: usize = 96;
 const INTERVAL_BYTES: usize = 16;
 
-/// Makes steps of the lines before records.
+/// Converts the lines before the records into steps.
 pub struct Head<'a> {
     import: ImportId,
     verified: &'a Verified,
     plan: &'a Plan,
-    /// The one whose members come, if they are needed.
+    /// The conversation that the following members belong to, if it needs importing.
     conversation: Option<ConversationId>,
     members: Vec<(UserId, MemberRow)>,
     members_bytes: usize,
 }
 
 impl<'a> Head<'a> {
-    /// Nothing yet.
+    /// Creates a converter for the start of the input.
     pub fn new(import: ImportId, verified: &'a Verified, plan: &'a Plan) -> Head<'a> {
         Head { import, verified, plan, conversation: None, members: Vec::new(), members_bytes: 0 }
     }
 
-    /// The steps that a line completes.
+    /// Consumes a line and returns the steps that it completes.
     pub fn of(&mut self, line: Line) -> Vec<Import> {
         match line {
             Line::Member(member) => {
@@ -58,7 +58,7 @@ impl<'a> Head<'a> {
         }
     }
 
-    /// What is left.
+    /// Returns the step for any remaining members.
     pub fn finish(mut self) -> Option<Import> {
         self.take_members()
     }
@@ -82,7 +82,7 @@ impl<'a> Head<'a> {
         }
     }
 
-    /// What a line says of messages is small: a request takes many such steps.
+    /// Builds one step per line. These steps are small, so many fit in a request.
     fn changes(&self, messages: Vec<Changed>, reactors: Vec<(SeqId, Reactor)>) -> Option<Import> {
         let import = self.import;
         self.conversation.map(|conversation| Import::Changes { conversation, import, messages, reactors })
@@ -95,7 +95,7 @@ impl<'a> Head<'a> {
     }
 }
 
-/// Contacts may be more than a request holds, and the relations of a running cluster are its own.
+/// Drops the contacts: they may not fit in a request, and a running cluster keeps its own relations.
 fn without_contacts(mut row: UserRow) -> UserRow {
     if let Some(person) = &mut row.person {
         Arc::make_mut(person).contacts.clear();
@@ -111,12 +111,12 @@ pub struct Ends<'a> {
 }
 
 impl<'a> Ends<'a> {
-    /// Of an import.
+    /// Creates the converter for one import.
     pub fn new(import: ImportId, verified: &'a Verified, plan: &'a Plan) -> Ends<'a> {
         Ends { import, verified, plan }
     }
 
-    /// The step of a conversation's line.
+    /// Returns the final step for a conversation line.
     pub fn of(&self, line: Line) -> Option<Import> {
         let Line::Conversation(line) = line else { return None };
         let conversation = ConversationId(line.conversation.0);
@@ -131,22 +131,22 @@ impl<'a> Ends<'a> {
     }
 }
 
-/// Makes the steps that give conversations up.
+/// Generates the steps that abort partly imported conversations.
 pub struct Out<'a> {
     import: ImportId,
     plan: &'a Plan,
-    /// The one whose members come, if it is given up.
+    /// The conversation that the following members belong to, if it is being aborted.
     conversation: Option<ConversationId>,
     members: Vec<(UserId, MemberRow)>,
 }
 
 impl<'a> Out<'a> {
-    /// Nothing yet.
+    /// Creates a converter for the start of the input.
     pub fn new(import: ImportId, plan: &'a Plan) -> Out<'a> {
         Out { import, plan, conversation: None, members: Vec::new() }
     }
 
-    /// The steps that a line completes.
+    /// Consumes a line and returns the steps that it completes.
     pub fn of(&mut self, line: Line) -> Vec<Import> {
         match line {
             Line::Conversation(line) => {
@@ -165,7 +165,7 @@ impl<'a> Out<'a> {
         }
     }
 
-    /// What is left of the last one.
+    /// Returns the remaining steps of the current conversation.
     pub fn finish(&mut self) -> Vec<Import> {
         let members = self.take_members();
         let import = self.import;
@@ -179,14 +179,14 @@ impl<'a> Out<'a> {
     }
 }
 
-/// The step of a line that says who knows whom.
+/// Converts a relation line into a step.
 pub fn relation(line: Line) -> Option<Import> {
     let Line::Relation(relation) = line else { return None };
     let (user, peer) = (UserId(relation.user.0), UserId(relation.peer.0));
     Some(Import::Relation { user, peer, row: relation.row() })
 }
 
-/// The step of a record, without its body if it was erased.
+/// Converts a record into a step, without its body if it was erased.
 pub fn record(import: ImportId, record: Record, erased: &Erased) -> Result<Import, &'static str> {
     let sealed = without_erased(record.sealed(CONTENT_INDEX)?, erased);
     Ok(Import::Record(ImportedRecord {

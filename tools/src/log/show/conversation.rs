@@ -1,6 +1,6 @@
-//! A conversation: its state rows as sealed, its records in segments, and what the journal has for it.
+//! Prints a conversation: its sealed state rows, its records in segments, and its messages in the journal.
 //!
-//! What always holds: records come in the order of seq, a page at a time.
+//! Records are read in seq order, one page at a time.
 
 use logstore::SegmentSet;
 use logstore::id::{ConversationId, ConversationName, SegmentOrdinal, SeqId};
@@ -14,7 +14,7 @@ use crate::log::offline::Offline;
 use crate::log::unsealed;
 use crate::output::Printer;
 
-/// Read at once.
+/// Limits of one page.
 const PAGE_RECORDS: u64 = 1000;
 const PAGE_BYTES: usize = 4 << 20;
 
@@ -36,7 +36,7 @@ pub fn show(offline: &Offline, id: ConversationId, part: &Part, printer: &mut Pr
     if found { Ok(()) } else { Err(anyhow::anyhow!("there is nothing of conversation {id}").into()) }
 }
 
-/// Its own row, and those of its members if it is a 1:1.
+/// Prints the conversation's row and, for a 1:1, the rows of its members.
 fn show_rows(set: &SegmentSet, id: ConversationId, part: &Part, printer: &mut Printer) -> Result<bool, Failure> {
     let mut keys = vec![Key::Conversation(id)];
     if let Some(ConversationName::Direct(low, high)) = id.name() {
@@ -53,7 +53,7 @@ fn show_rows(set: &SegmentSet, id: ConversationId, part: &Part, printer: &mut Pr
     Ok(found)
 }
 
-/// Seqs that are missing have been trimmed.
+/// Prints the sealed records. Missing seq_ids have been trimmed.
 fn show_records(set: &SegmentSet, id: ConversationId, part: &Part, printer: &mut Printer) -> Result<bool, Failure> {
     let (dir, mut first, mut found) = (shard_dir(set.manifest().shard()), SeqId(part.from.max(1)), false);
     loop {

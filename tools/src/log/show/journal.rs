@@ -1,4 +1,4 @@
-//! A journal file: its blocks, their frames, and the commands of the entries in them.
+//! Prints a journal file: its blocks, their frames, and the commands in their entries.
 
 use anyhow::anyhow;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use crate::log::unsealed::Message;
 use crate::output::Printer;
 use crate::user::log_time;
 
-/// Prints a file; of its frames those of wanted entries, and the marks.
+/// Prints a file, with the frames of the selected entries and all frames that are not entries.
 pub fn show(offline: &Offline, path: &str, part: &Part, printer: &mut Printer) -> Result<(), Failure> {
     let journal = offline.journal()?;
     let file = journal.files().iter().find(|file| file.path == path);
@@ -33,7 +33,7 @@ pub fn show(offline: &Offline, path: &str, part: &Part, printer: &mut Printer) -
     })?;
     result?;
     let Some(end) = end else { return Ok(()) };
-    // What that means takes all files.
+    // Whether the log ends properly here can be decided only from all files.
     printer.row(&Fact::new("end", path).with("offset", end).with("see", "skein log verify"))
 }
 
@@ -81,7 +81,7 @@ fn show_batch(path: &str, frame: Fact, payload: &[u8], printer: &mut Printer) ->
     }
 }
 
-/// A message whole; of other commands, which hold secrets, the name.
+/// Shows a message in full, but only the name of other commands, which may contain secrets.
 fn show_command(path: &str, command: &Command) -> Fact {
     let words = format!("{command:?}");
     let name = words.split([' ', '(', '{']).next().unwrap_or_default();

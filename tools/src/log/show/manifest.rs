@@ -1,4 +1,4 @@
-//! A manifest: which segments are a shard's.
+//! Prints a manifest: the list of a shard's segments.
 
 use anyhow::anyhow;
 use logstore::Manifest;
@@ -28,7 +28,7 @@ pub fn show(offline: &Offline, path: &str, printer: &mut Printer) -> Result<(), 
     manifest.segments().iter().try_for_each(|info| printer.row(&segment(info)))
 }
 
-/// What header and footer, or the manifest, say of a segment.
+/// Builds a row for a segment's metadata, taken from its header and footer or from the manifest.
 pub fn segment(info: &SegmentInfo) -> Fact {
     Fact::new("segment", info.path())
         .with("shard", info.span.shard.0)

@@ -1,4 +1,4 @@
-//! `skein log show`: what is in a file, or what is stored of a conversation.
+//! `skein log show`: prints the contents of a file or of a stored conversation.
 
 use anyhow::anyhow;
 use clap::Args as ClapArgs;
@@ -21,30 +21,30 @@ pub struct Args {
     /// A file as `skein log ls` lists it, or a conversation's id (32 hexadecimal digits)
     #[arg(value_name = "FILE|CONVERSATION", required_unless_present = "with", conflicts_with = "with")]
     what: Option<String>,
-    /// The 1:1 of these two accounts
+    /// Show the 1:1 between these two accounts
     #[arg(long, num_args = 2, value_names = ["NAME", "NAME"])]
     with: Vec<String>,
-    /// From this seq_id of a conversation, or log index of a file, on
+    /// First seq_id (for a conversation) or log index (for a file) to show
     #[arg(long, value_name = "N", default_value_t = 0)]
     from: u64,
-    /// Up to and including this one
+    /// Last seq_id or log index to show, inclusive
     #[arg(long, value_name = "N", default_value_t = u64::MAX)]
     to: u64,
-    /// Print the bytes of bodies, keys and values too; those of accounts hold password hashes
+    /// Also print bodies, keys and values in hex; account rows contain password hashes
     #[arg(long)]
     hex: bool,
     #[command(flatten)]
     data: DataArgs,
 }
 
-/// Which part, and how.
+/// The range to print, and whether to include hex.
 struct Part {
     from: u64,
     to: u64,
     hex: bool,
 }
 
-/// Prints what is there.
+/// Runs the command.
 pub fn run(args: Args, printer: &mut Printer) -> Result<(), Failure> {
     let offline = Offline::open(&args.data)?;
     let part = Part { from: args.from, to: args.to, hex: args.hex };

@@ -1,4 +1,4 @@
-//! A segment: header and footer, sections, records, state rows.
+//! Prints a segment: header and footer, sections, records and state rows.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::log::offline::Offline;
 use crate::output::Printer;
 use crate::user::log_time;
 
-/// Prints a segment; of its records those whose entries are wanted.
+/// Prints a segment, limiting its records to the selected log indexes.
 pub fn show(offline: &Offline, path: &str, part: &Part, printer: &mut Printer) -> Result<(), Failure> {
     let segment = Arc::new(Segment::open(&offline.disk, path, &offline.cache)?);
     printer.row(&manifest::segment(segment.info()))?;

@@ -1,12 +1,13 @@
-//! Rows of state as people read them. Hashes of passwords and secrets stay out, but for bytes that were asked for: of what is secret `Debug`
-//! says nothing.
+//! Formats state rows for display.
+//!
+//! Password hashes and secrets appear only in hex output that was asked for: the `Debug` output of secrets omits them.
 
 use sequencer::state::Key;
 use sequencer::store::Row;
 
 use crate::log::fact::{Fact, hex};
 
-/// A row of a delta; `None`: it is gone.
+/// Formats a row of a delta. A `value` of `None` is a tombstone.
 pub fn row(at: &str, key: &[u8], value: Option<&[u8]>, with_hex: bool) -> Fact {
     let fact = match Key::decode(key) {
         Err(bad) => Fact::new("state", at).with("malformed_key", format!("{bad:?}")),

@@ -1,6 +1,6 @@
-//! `skein log verify`: the state stores.
+//! `skein log verify`: checks the state stores.
 //!
-//! What always holds: a store is a cache, so whatever is wrong with one is mended by making it anew, and that is said with it.
+//! A store is a cache, so rebuilding it fixes any problem, and the findings say so.
 
 use logstore::id::{LogIndex, ShardId};
 use logstore::{Manifest, SegmentSet};
@@ -10,11 +10,11 @@ use super::{Check, LEFTOVER, SOUND, UNUSED, place_of};
 use crate::exit::Failure;
 use crate::log::fact::hex;
 
-/// What redb may keep of a store in memory.
+/// Size of redb's cache for one store.
 const STORE_MEMORY_BYTES: usize = 64 << 20;
 
 impl Check<'_> {
-    /// Verifies a shard's store: every page and value, and, if all segments can be read, that it holds what they say.
+    /// Verifies every page and value of a shard's store and, if all segments are readable, compares it with them.
     pub(super) fn store(&mut self, manifest: &Manifest, set: Option<&SegmentSet>) {
         let path = StateCache::path(manifest.shard());
         match audit(&self.offline.disk, manifest, set, STORE_MEMORY_BYTES) {
@@ -42,7 +42,7 @@ impl Check<'_> {
         }
     }
 
-    /// Names what lies beside the stores of the shards that have segments.
+    /// Reports files in the store directory that belong to no shard with segments.
     pub(super) fn other_stores(&mut self, sealed: &[(ShardId, Option<LogIndex>)]) -> Result<(), Failure> {
         for name in self.offline.disk.list(StateCache::DIRECTORY)? {
             let path = format!("{}/{name}", StateCache::DIRECTORY);

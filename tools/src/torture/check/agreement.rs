@@ -1,4 +1,4 @@
-//! Point 1, agreement: there is one message at each place, whoever tells of it.
+//! Check 1, agreement: all observers see the same message at each seq_id.
 
 use hashbrown::HashMap;
 

@@ -1,4 +1,4 @@
-//! Point 10, authorization: nobody is told of a record outside the intervals in which the log has them as a member.
+//! Check 10, authorization: no user sees a record outside their membership intervals in the log.
 
 use crate::torture::finding::{Finding, Findings, Reader};
 use crate::torture::story::{Seen, Story};

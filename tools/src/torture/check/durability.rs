@@ -1,4 +1,4 @@
-//! Point 3, durability: what was acknowledged is in the end told by every replica to everybody who may see it.
+//! Check 3, durability: in the end, every replica returns every acknowledged record to every user who may see it.
 
 use hashbrown::HashSet;
 
@@ -26,7 +26,7 @@ pub fn check(story: &Story<'_>, findings: &mut Findings) {
     }
 }
 
-/// Acks of something that has a place.
+/// Returns the acks that were assigned a seq_id.
 fn lasting<'a>(story: &'a Story<'_>) -> impl Iterator<Item = &'a Seen<'a>> {
     story.acks.iter().filter(|ack| ack.seq.0 != 0)
 }

@@ -1,4 +1,4 @@
-//! Point 8, fresh reads: who asks after something was acknowledged is told of it, or of something newer.
+//! Check 8, fresh reads: a read that starts after an ack returns that record or a newer one.
 
 use logstore::id::{SeqId, UserId};
 
@@ -20,7 +20,7 @@ pub fn check(story: &Story<'_>, findings: &mut Findings) {
     }
 }
 
-/// By time of ack: the highest place acknowledged by then.
+/// Returns, in order of ack time, the highest seq_id acknowledged so far.
 fn highest_acked(story: &Story<'_>) -> Vec<(u64, SeqId)> {
     let mut acks: Vec<_> = story.acks.iter().map(|ack| (ack.t_ns, ack.seq)).collect();
     acks.sort_unstable();
@@ -32,7 +32,7 @@ fn highest_acked(story: &Story<'_>) -> Vec<(u64, SeqId)> {
     acks
 }
 
-/// Everything up to `upto` was in the log then: the newest of it that the user may see, if it is above `head`.
+/// Returns the newest record above `head` that the user may see, given that the log had reached `upto`.
 fn newest_visible(story: &Story<'_>, user: UserId, head: SeqId, upto: SeqId) -> Option<SeqId> {
     (head.0 + 1..=upto.0).rev().map(SeqId).find(|&seq| story.may_see(user, seq))
 }

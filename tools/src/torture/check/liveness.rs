@@ -1,45 +1,45 @@
-//! Point 11, liveness: after a fault, each shard that the hit node led is written to again.
+//! Check 11, liveness: after a fault, every shard that the affected node led accepts writes again.
 //!
-//! Recovery is the time from the fault to the first ack of a message that was sent after it. One that never came counts as the time to
-//! the end of the load, and is a finding if [`AFTER_HEAL_MAX_NS`] had passed since the fault was over.
+//! Recovery time runs from the fault to the first ack of a message sent after it. If no ack arrives, it runs to the end
+//! of the load. No ack within [`AFTER_HEAL_MAX_NS`] of the fault's end is a finding.
 
 use crate::torture::finding::{Finding, Findings};
 use crate::torture::history::{Fault, History};
 use crate::torture::story::Story;
 
-/// A node alone that was killed starts, replays its journal, and its clients come back: 5 s at most, and as much again for a machine
-/// that does other things too.
+/// Recovery limit. A killed single node restarts, replays its journal and gets its clients back within 5 s; this
+/// doubles that for a busy machine.
 pub const AFTER_HEAL_MAX_NS: u64 = 10_000_000_000;
 
-/// How long a shard took to come back from a fault.
+/// One shard's recovery from one fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recovery {
-    /// Place in the history's faults.
+    /// Index into the history's faults.
     pub fault: usize,
-    /// Which shard.
+    /// The shard.
     pub shard: u16,
     /// From the fault to the first ack, or to the end.
     pub took_ns: u64,
-    /// Whether an ack came.
+    /// Whether an ack arrived.
     pub came: bool,
 }
 
-/// Gathers acks, fault by fault.
+/// Collects the first ack after each fault.
 pub struct Liveness<'a> {
     faults: &'a [Fault],
     end_ns: u64,
-    /// By fault and place among its shards: whether anything was sent after it, and the first ack of that.
+    /// For each fault and each of its shards: whether anything was sent after the fault, and the time of the first ack.
     firsts: Vec<Vec<(bool, Option<u64>)>>,
 }
 
 impl<'a> Liveness<'a> {
-    /// Of this history's faults.
+    /// Creates the check for a history's faults.
     pub fn of(history: &'a History) -> Liveness<'a> {
         let firsts = history.faults.iter().map(|fault| vec![(false, None); fault.shards.len()]).collect();
         Liveness { faults: &history.faults, end_ns: history.end_ns, firsts }
     }
 
-    /// Takes a conversation of a shard into account.
+    /// Adds the sends of one conversation on `shard`.
     pub fn take(&mut self, shard: u16, story: &Story<'_>) {
         for (fault, firsts) in self.faults.iter().zip(&mut self.firsts) {
             let Some(place) = fault.shards.iter().position(|&led| led == shard) else { continue };
@@ -52,7 +52,8 @@ impl<'a> Liveness<'a> {
         }
     }
 
-    /// Every recovery that something was sent for; what never came is found.
+    /// Returns the recovery of every shard that was sent a message after a fault, and reports late or missing ones as
+    /// findings.
     pub fn judge(&self, findings: &mut Findings) -> Vec<Recovery> {
         let mut recoveries = Vec::new();
         for (at, (fault, firsts)) in self.faults.iter().zip(&self.firsts).enumerate() {

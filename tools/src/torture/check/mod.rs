@@ -1,8 +1,9 @@
-//! The checker: one promise a file, each a function over one conversation's story (liveness over what all of them tell).
+//! The history checker. Each file checks one guarantee over one conversation's events (its `Story`); liveness spans all
+//! conversations.
 //!
-//! A send that returns its place gives the order of versions, so nothing is searched: every check is one walk, O(n log n) in all.
-//! Every finding is a broken promise as far as the history can be trusted; what is unknown (no ack, no refusal) may be there once or
-//! never.
+//! A send returns its seq_id, which fixes the order, so no search is needed: each check is one pass, O(n log n) in
+//! total. Every finding is a violated guarantee, provided that the history is accurate. A send with an unknown outcome
+//! (neither ack nor refusal) may be stored once or not at all.
 
 mod agreement;
 mod authorization;
@@ -27,18 +28,18 @@ use super::story::{self, Story};
 use super::tally::Tally;
 pub use liveness::{Liveness, Recovery};
 
-/// What a history shows.
+/// The result of checking a history.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// Broken promises.
+    /// Violated guarantees.
     pub findings: Findings,
-    /// Fault by fault and shard by shard.
+    /// Recovery times by fault and shard.
     pub recoveries: Vec<Recovery>,
-    /// Sends, counted.
+    /// Counts of sends.
     pub tally: Tally,
 }
 
-/// A point that a conversation's story alone decides.
+/// A check that needs only one conversation's events.
 type Point = fn(&Story<'_>, &mut Findings);
 
 const POINTS: [Point; 13] = [
@@ -62,7 +63,8 @@ pub fn check(history: &History) -> Report {
     report(history, &POINTS)
 }
 
-/// Of a run that was given up for this reason. Nothing was read back, so only what it did is counted, and how it recovered.
+/// Builds the report of an abandoned run. Nothing was read back, so it contains only the counts, the recoveries and the
+/// reason.
 pub fn given_up(history: &History, why: Finding) -> Report {
     let mut report = report(history, &[]);
     report.findings.add(why);

@@ -1,4 +1,4 @@
-//! Point 9, monotonic: of two questions of one user, one after the other, the second is never told of less.
+//! Check 9, monotonic reads: of two consecutive reads by one user, the second never returns an older head.
 
 use std::collections::BTreeMap;
 

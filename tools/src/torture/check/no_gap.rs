@@ -1,5 +1,5 @@
-//! Point 4, no gap: a client is given exactly the places that its user may see, one after the other, also across connections, restarts and
-//! changes of members; and once everything was read back, all of them.
+//! Check 4, no gap: a client receives exactly the records that its user may see, in order, across reconnects, restarts
+//! and membership changes. After the final read-back, it must have all of them.
 
 use logstore::id::SeqId;
 
@@ -29,11 +29,11 @@ fn holes(story: &Story<'_>, findings: &mut Findings) {
     }
 }
 
-/// One finding a reader: after the first, everything is out of turn.
+/// Reports at most one finding per reader, because everything after the first is out of order too.
 fn walk(story: &Story<'_>, reader: Reader, given: &[Seen<'_>], to_the_end: bool, findings: &mut Findings) {
     let conversation = story.conversation;
     let mut visible = story.visible(reader.user);
-    // What is not theirs to see is another point's.
+    // The authorization check covers records that the user may not see.
     for seen in given.iter().filter(|seen| story.may_see(reader.user, seen.seq)) {
         let expected = visible.next().unwrap_or(SeqId(u64::MAX));
         if expected != seen.seq {

@@ -1,4 +1,4 @@
-//! Point 7, no phantom: every record was sent by somebody, here, before anybody was told of it, and was not refused.
+//! Check 7, no phantom: every record was sent to this conversation before anyone saw it, and was not refused.
 
 use crate::torture::finding::{Finding, Findings, Id, Why};
 use crate::torture::story::{Seen, Story};

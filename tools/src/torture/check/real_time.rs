@@ -1,4 +1,4 @@
-//! Point 5, real time: what is sent after something else was acknowledged comes after it.
+//! Check 5, real-time order: a message sent after another was acknowledged is stored after it.
 
 use logstore::id::SeqId;
 
@@ -9,7 +9,7 @@ pub fn check(story: &Story<'_>, findings: &mut Findings) {
     let places = story.places();
     let mut placed: Vec<_> = story.sent.iter().filter_map(|sent| Some((*places.get(&sent.id)?, sent))).collect();
     placed.sort_unstable_by_key(|&(seq, _)| std::cmp::Reverse(seq));
-    // The earliest ack among the places above the one looked at.
+    // The earliest ack among the seq_ids above the current one.
     let mut earliest: Option<(u64, SeqId)> = None;
     for (seq, sent) in placed {
         if let Some((acked_ns, later)) = earliest

@@ -1,4 +1,4 @@
-//! Point 12, replica identity: every replica tells the same reader the same records, with the same changes of members.
+//! Check 12, replica identity: every replica returns the same records and membership changes to the same reader.
 
 use std::collections::BTreeMap;
 

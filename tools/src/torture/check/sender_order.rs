@@ -1,4 +1,4 @@
-//! Point 6, a sender's order: messages of one pipeline are stored in the order in which they were given to it.
+//! Check 6, sender order: the messages of one pipeline are stored in submission order.
 
 use hashbrown::HashMap;
 

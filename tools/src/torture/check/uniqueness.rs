@@ -1,4 +1,4 @@
-//! Point 2, uniqueness: a message is at one place, however often it was sent.
+//! Check 2, uniqueness: a message has one seq_id, however often it was sent.
 
 use hashbrown::HashMap;
 

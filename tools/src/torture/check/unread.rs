@@ -1,11 +1,11 @@
-//! Point 13, unread: what a replica says that somebody has not read is what a recount of the log gives.
+//! Check 13, unread counts: each replica's count matches a recount of the log.
 
 use logstore::id::SeqId;
 
 use crate::torture::finding::{Finding, Findings};
 use crate::torture::story::{Story, Unread};
 
-/// Above more records than this a replica does not leave out one's own messages.
+/// Beyond this many records, a replica does not subtract the user's own messages.
 const EXACT_RECORDS: u64 = 100_000;
 
 pub fn check(story: &Story<'_>, findings: &mut Findings) {
@@ -23,7 +23,8 @@ pub fn check(story: &Story<'_>, findings: &mut Findings) {
     }
 }
 
-/// Messages of others from `first` on: changes of members are none, and what nobody sent is another point's.
+/// Counts other users' messages from `first` on. Membership changes do not count, and the phantom check covers records
+/// that nobody sent.
 fn recount(story: &Story<'_>, told: &Unread, first: SeqId) -> u64 {
     let records = (first.0..=told.head.0).filter_map(|seq| story.log.get(&SeqId(seq)));
     let is_others = |sender| sender != told.user;

@@ -1,18 +1,18 @@
-//! Carries bytes beside everything else.
+//! A background runtime for the tasks that forward network traffic.
 
 use tokio::runtime::Runtime;
 
-/// A thread for it. What it carries ends when it is dropped, also by somebody who must not wait.
+/// A runtime with one thread. Dropping it cancels its tasks without blocking.
 pub struct Carrier(Option<Runtime>);
 
 impl Carrier {
-    /// Carries nothing yet.
+    /// Starts the runtime.
     pub fn new() -> std::io::Result<Carrier> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         Ok(Carrier(Some(runtime)))
     }
 
-    /// Has it do this, too.
+    /// Spawns a task on it.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         if let Some(runtime) = &self.0 {
             runtime.spawn(work);

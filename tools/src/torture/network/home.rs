@@ -1,4 +1,4 @@
-//! Where a process lives, and where it is found.
+//! The network location of each process under test.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -12,22 +12,22 @@ use crate::bench::ports::Ports;
 /// Of one process.
 #[derive(Clone)]
 pub struct Home {
-    /// `None`: it has this process's network.
+    /// `None` if it shares this process's network.
     pub(super) namespace: Option<Arc<Namespace>>,
-    /// Where clients of this process reach it.
+    /// The address at which this process's clients reach it.
     pub listen: SocketAddr,
 }
 
-/// What is to be started, each where it lives.
+/// The processes to start, each with its network location.
 pub struct Settled {
-    /// In order of their numbers.
+    /// The nodes, in order.
     pub nodes: Vec<(ClusterChild, Home)>,
-    /// Gateways of their own, numbered on from the nodes.
+    /// Standalone gateways, numbered after the nodes.
     pub gateways: Vec<(GatewayChild, Home)>,
 }
 
 impl Home {
-    /// With this process.
+    /// A location in this process's network.
     pub fn here(listen: SocketAddr) -> Home {
         Home { namespace: None, listen }
     }
@@ -37,7 +37,7 @@ impl Home {
         self.inside(|| get(http, "/readyz")).is_ok_and(|answer| answer.status == 200)
     }
 
-    /// Does something where the process's network is. Processes that it starts live there.
+    /// Runs `act` in the process's network namespace. Processes that it starts stay there.
     pub fn inside<T: Send>(&self, act: impl FnOnce() -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
         match &self.namespace {
             Some(namespace) => namespace.inside(act),
@@ -47,14 +47,14 @@ impl Home {
 }
 
 impl Settled {
-    /// A node without others, and gateways before it, all with this process.
+    /// Prepares a single node and its gateways, all in this process's network.
     pub fn alone(dir: &Path, shards: u16, gateways: u16) -> anyhow::Result<Settled> {
         let mut nodes = vec![prepare_alone(dir, shards)?];
         let gateways = place_gateways(dir, &mut nodes, gateways, Ports::Any)?;
         Settled::each(nodes, gateways, &|_, listen| Ok(Home::here(listen)))
     }
 
-    /// Each has the home of its number, and of where it listens there.
+    /// Assigns each process the location that `home` returns for its number and listen address.
     pub(super) fn each(
         nodes: Vec<ClusterChild>,
         gateways: Vec<GatewayChild>,

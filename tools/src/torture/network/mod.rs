@@ -1,7 +1,7 @@
-//! What lies between nodes that are tortured, and can be cut: network namespaces of the command's own, in which packets are lost; where there can
-//! be none, a proxy in this process.
+//! The partitionable network between nodes under test: private network namespaces that drop packets or, where those are
+//! unavailable, an in-process proxy.
 //!
-//! What always holds: nothing is spoken to but loopback and these namespaces, and the machine's own network stays as it is.
+//! Invariants: only loopback and these namespaces are ever contacted, and the machine's own network is not changed.
 
 mod carrier;
 mod doors;
@@ -21,28 +21,28 @@ pub use home::{Home, Settled};
 use namespaces::Namespaces;
 use wires::Wires;
 
-/// From one node to another, by their numbers.
+/// A directed link, as (from, to) node numbers.
 pub type Way = (u16, u16);
 
-/// What nodes are connected by.
+/// Kinds of network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Kind {
-    /// A network namespace each: needs root, `ip` and `nft`.
+    /// One network namespace per node; needs root, `ip` and `nft`
     Namespaces,
-    /// A proxy of this process.
+    /// A proxy inside this process
     Proxy,
 }
 
-/// All ways between the nodes, and to them from gateways of their own. They end when it is dropped.
+/// All links between nodes, and from standalone gateways to nodes. They close when it is dropped.
 pub enum Network {
-    /// Of packets.
+    /// Partitions by dropping packets.
     Namespaces(Namespaces),
-    /// Of bytes.
+    /// Partitions by withholding bytes.
     Proxy(Wires),
 }
 
 impl Network {
-    /// For so many processes: of the kind that is asked for, or else namespaces, if they can be made. Says which it is.
+    /// Creates a network of the requested kind, or by default namespaces if possible. Reports the choice on stderr.
     pub fn create(asked: Option<Kind>, processes: u16) -> anyhow::Result<Network> {
         let namespaces = match asked {
             Some(Kind::Proxy) => Err(anyhow::anyhow!("as asked")),
@@ -61,7 +61,7 @@ impl Network {
         }
     }
 
-    /// Lays out so many nodes and gateways in a directory, so that they find each other here.
+    /// Prepares nodes and gateways in `dir`, configured to reach each other over this network.
     pub fn settle(&self, dir: &Path, nodes: u16, gateways: u16, level: Level) -> anyhow::Result<Settled> {
         let wanted = Wanted { level, ..Wanted::dev(nodes) };
         match self {
@@ -81,7 +81,7 @@ impl Network {
         }
     }
 
-    /// Cuts these ways, and no others.
+    /// Cuts exactly these links, restoring all others.
     pub fn cut(&self, ways: BTreeSet<Way>) -> anyhow::Result<()> {
         match self {
             Network::Namespaces(namespaces) => namespaces.cut(&ways),

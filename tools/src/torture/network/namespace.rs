@@ -1,7 +1,7 @@
 //! One network namespace.
 //!
-//! What always holds: it is there as long as somebody holds it, or has a process or a socket in it. It has a name only while it is made, so a run
-//! leaves none behind, however it ends.
+//! It exists as long as a handle, process or socket refers to it. It has a name only during creation, so a run leaves
+//! none behind, however it ends.
 
 use std::fs::File;
 use std::io::Write;
@@ -15,11 +15,11 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 /// Where `ip` keeps names.
 const NAMES: &str = "/run/netns";
 
-/// Holds it.
+/// A handle that keeps the namespace alive.
 pub struct Namespace(File);
 
 impl Namespace {
-    /// An empty one; `number` tells it from others of this process.
+    /// Creates an empty namespace. `number` distinguishes it from the others of this process.
     pub fn create(number: u16) -> anyhow::Result<Namespace> {
         let name = format!("skein-torture-{}-{number}", std::process::id());
         run("ip", &["netns", "add", &name], "")?;
@@ -28,12 +28,12 @@ impl Namespace {
         Ok(Namespace(held.with_context(|| format!("network namespace {name}"))?))
     }
 
-    /// What other processes can open, too.
+    /// Returns a path by which other processes can open it.
     pub fn path(&self) -> PathBuf {
         PathBuf::from(format!("/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd()))
     }
 
-    /// Does something in it, on a thread of its own. Sockets and processes made there stay there.
+    /// Runs `act` on a new thread inside the namespace. Sockets and processes created there stay in it.
     pub fn inside<T: Send>(&self, act: impl FnOnce() -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
         let enter = || move_into_link_name_space(self.0.as_fd(), Some(LinkNameSpaceType::Network));
         let acts = || enter().context("cannot enter a network namespace").and_then(|()| act());
@@ -41,23 +41,23 @@ impl Namespace {
         acted.map_err(|_| anyhow!("what was done in a network namespace panicked"))?
     }
 
-    /// Has `ip` do these lines in it.
+    /// Runs `ip` commands in the namespace.
     pub fn ip(&self, lines: &str) -> anyhow::Result<()> {
         self.inside(|| run("ip", &["-batch", "-"], lines))
     }
 
-    /// Has `nft` do these lines in it, all at once.
+    /// Applies `nft` commands atomically in the namespace.
     pub fn nft(&self, lines: &str) -> anyhow::Result<()> {
         self.inside(|| run("nft", &["-f", "-"], lines))
     }
 }
 
-/// Runs a tool, and tells it `lines`.
+/// Runs a tool with `lines` on its stdin.
 fn run(tool: &str, arguments: &[&str], lines: &str) -> anyhow::Result<()> {
     let mut command = Command::new(tool);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn().with_context(|| format!("cannot run {tool}"))?;
-    // One that ends without reading says why.
+    // Ignore write errors: a tool that exits without reading reports its own error.
     let _ = child.stdin.take().map(|mut stdin| stdin.write_all(lines.as_bytes()));
     let output = child.wait_with_output()?;
     if !output.status.success() {

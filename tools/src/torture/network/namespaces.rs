@@ -1,4 +1,4 @@
-//! A network for nodes that are tortured: a namespace each, and one more for the bridge between them.
+//! A network with one namespace per node, and another for the bridge between them.
 //!
 //! ```text
 //! node 1   10.213.0.1 ---+
@@ -6,8 +6,8 @@
 //! node 3   10.213.0.3 ---+
 //! ```
 //!
-//! What always holds: packets are lost where they arrive, and nobody is told. (A sender whose own firewall drops them is.) No namespace but
-//! these has any of the addresses, so other runs have the same ones at the same time.
+//! Invariants: packets are dropped silently at the receiver, because a sender would notice its own firewall dropping
+//! them. The addresses exist only in these namespaces, so concurrent runs can use the same ones.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -19,14 +19,14 @@ use super::doors::Doors;
 use super::namespace::Namespace;
 use super::{Home, Way};
 
-/// Where nodes listen for each other: each has an address of its own.
+/// Port for other nodes. Each node has its own address.
 const PORT: u16 = 7402;
-/// And where they take gateways.
+/// Port for gateways.
 const GATEWAYS_PORT: u16 = 7403;
-/// The bridge's.
+/// Number of the bridge's namespace.
 const BRIDGE: u16 = 0;
 
-/// The rules of a node: it hears nothing of whom the set names.
+/// A node's firewall: drops all packets from the addresses in the set.
 const FIREWALL: &str = "
     table inet torture {
         set cut { type ipv4_addr; }
@@ -36,31 +36,31 @@ const FIREWALL: &str = "
         }
     }";
 
-/// All of them. They go with the last process in them.
+/// The namespaces of a run. Each is removed with its last process.
 pub struct Namespaces {
     nodes: Vec<Arc<Namespace>>,
     doors: Doors,
     _bridge: Namespace,
 }
 
-/// Where a node listens for others, by its place, which counts from 0.
+/// Returns the peer address of the node at index `at`, counted from 0.
 pub fn address(at: u16) -> SocketAddr {
     (ip(at + 1), PORT).into()
 }
 
-/// And where it takes gateways.
+/// Returns the address at which that node accepts gateways.
 pub fn gateways_address(at: u16) -> SocketAddr {
     (ip(at + 1), GATEWAYS_PORT).into()
 }
 
-/// By its number.
+/// Returns the IP address of a node number.
 fn ip(node: u16) -> Ipv4Addr {
     let [high, low] = node.to_be_bytes();
     Ipv4Addr::new(10, 213, high, low)
 }
 
 impl Namespaces {
-    /// For so many nodes, and gateways behind them; nothing is cut.
+    /// Creates `nodes` fully connected namespaces, for nodes and then gateways.
     pub fn create(nodes: u16) -> anyhow::Result<Namespaces> {
         let bridge = Namespace::create(BRIDGE)?;
         bridge.ip("link add bridge type bridge\nlink set bridge up\n")?;
@@ -68,14 +68,14 @@ impl Namespaces {
         Ok(Namespaces { nodes, doors: Doors::new()?, _bridge: bridge })
     }
 
-    /// That of a node whose clients find it at `listen` there.
+    /// Returns the location of a node that listens for clients at `listen` inside its namespace.
     pub fn home(&self, node: u16, listen: SocketAddr) -> anyhow::Result<Home> {
         let namespace = self.nodes.get(usize::from(node) - 1).context("there is no such node")?;
         let door = self.doors.open(namespace.clone(), listen)?;
         Ok(Home { namespace: Some(namespace.clone()), listen: door })
     }
 
-    /// Cuts these ways, and no others.
+    /// Cuts exactly these links, restoring all others.
     pub fn cut(&self, ways: &BTreeSet<Way>) -> anyhow::Result<()> {
         self.nodes.iter().zip(1..).try_for_each(|(namespace, node)| {
             let unheard = ways.iter().filter(|(_, to)| *to == node);
@@ -85,7 +85,7 @@ impl Namespaces {
     }
 }
 
-/// The namespace of a node, with a cable to the bridge.
+/// Creates a node's namespace, with a veth link to the bridge.
 fn connected(node: u16, bridge: &Namespace) -> anyhow::Result<Namespace> {
     let namespace = Namespace::create(node)?;
     let (path, address) = (namespace.path(), ip(node));

@@ -1,7 +1,7 @@
-//! Every way from one node to another goes through a proxy of this process, which lets nothing pass while the way is cut.
+//! An in-process proxy for every link between nodes, which forwards nothing while the link is cut.
 //!
-//! What always holds: while a way is cut not a byte arrives and nobody is told so, as when packets are lost; when it is whole again,
-//! connections that missed something are closed, as TCP would.
+//! Invariants: while a link is cut, no byte arrives and neither side gets an error, as with packet loss. When it is
+//! restored, connections that lost data are closed, as TCP would close them.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -16,25 +16,25 @@ use tokio::sync::watch;
 use super::Way;
 use super::carrier::Carrier;
 
-/// Carried at once.
+/// Size of the forwarding buffer.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// All ways between the nodes. They end when it is dropped.
+/// All links between the nodes. They close when it is dropped.
 pub struct Wires {
     carrier: Carrier,
     cuts: Arc<watch::Sender<BTreeSet<Way>>>,
-    /// The latest word on what is cut is the last one sent.
+    /// Serializes changes, so that the last one wins.
     changing: Mutex<()>,
 }
 
 impl Wires {
-    /// Nothing is laid yet.
+    /// Creates a proxy without links.
     pub fn new() -> std::io::Result<Wires> {
         let cuts = Arc::new(watch::Sender::new(BTreeSet::new()));
         Ok(Wires { carrier: Carrier::new()?, cuts, changing: Mutex::default() })
     }
 
-    /// Lays the way from a node to one that listens at `to_address`; gives where the first one finds it.
+    /// Creates a link to a node that listens at `to_address`. Returns the address for the other node to connect to.
     pub fn lay(&self, way: Way, to_address: SocketAddr) -> std::io::Result<SocketAddr> {
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let address = listener.local_addr()?;
@@ -43,7 +43,7 @@ impl Wires {
         Ok(address)
     }
 
-    /// Cuts these ways, and no others.
+    /// Cuts exactly these links, restoring all others.
     pub fn cut(&self, ways: BTreeSet<Way>) {
         let _one = self.changing.lock();
         self.cuts.send_replace(ways);
@@ -58,7 +58,7 @@ async fn carry_all(listener: std::net::TcpListener, way: Way, to: SocketAddr, cu
             let Ok(there) = TcpStream::connect(to).await else { return };
             let _ = (from.set_nodelay(true), there.set_nodelay(true));
             let ((from_read, from_write), (there_read, there_write)) = (from.into_split(), there.into_split());
-            // Either end or a way that was cut closes both directions.
+            // Both directions close when either end closes, or when a cut has lost data.
             tokio::select! {
                 () = carry(from_read, there_write, way, cuts.clone()) => {}
                 () = carry(there_read, from_write, (way.1, way.0), cuts) => {}
@@ -67,7 +67,7 @@ async fn carry_all(listener: std::net::TcpListener, way: Way, to: SocketAddr, cu
     }
 }
 
-/// Carries bytes until an end closes, or the way was cut while there were some.
+/// Forwards bytes until an end closes, or until a cut that lost data is healed.
 async fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, way: Way, mut cuts: watch::Receiver<BTreeSet<Way>>) {
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {
