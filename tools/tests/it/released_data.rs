@@ -55,7 +55,7 @@ fn a_cluster_of_the_first_release_gives_the_same_answers_after_its_upgrade() {
     let upgrade = cluster.house.admin(&["cluster", "upgrade"]).remove(0);
     assert_eq!((&upgrade["from_level"], &upgrade["upgraded"]), (&1.into(), &true.into()));
     assert_exports(&cluster.house, &fixture.path().join("data.jsonl"));
-    assert_answers(&cluster.house, fixture.path(), ALL_ROUNDS);
+    assert_answers(&cluster.house, fixture.path(), ALL_ROUNDS, &[]);
 }
 
 const LAYOUTS: [&str; 2] = ["node", "cluster"];
