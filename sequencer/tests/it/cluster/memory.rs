@@ -9,12 +9,15 @@ use crate::world::{proposed, text, until};
 async fn a_follower_that_is_short_of_memory_has_its_leader_seal() {
     let cluster = Cluster::up().await;
     let group = cluster.group(1).await;
-    let leader = cluster.leader(group);
-    let follower = &cluster.nodes[(leader + 1) % 3];
-    let sends = (0..7_000).map(|_| text(group, 1, "hello")).collect();
-    assert!(proposed(cluster.nodes[leader].shard(group), sends, vec![]).iter().all(Result::is_ok));
+    for _ in 0..14 {
+        // The leader may change on a busy machine: a retry under the same ids stores nothing twice.
+        let sends: Vec<_> = (0..500).map(|_| text(group, 1, "hello")).collect();
+        let is_stored = || proposed(cluster.nodes[0].shard(group), sends.clone(), vec![]).iter().all(Result::is_ok);
+        until("the messages are stored", is_stored).await;
+    }
     cluster.same().await;
 
+    let follower = cluster.nodes.iter().find(|node| !node.shard(group).leads()).unwrap();
     follower.up.as_ref().unwrap().0.limit_memory(MemoryBudget::new(1 << 20));
     let is_sealed = || cluster.nodes.iter().all(|node| node.shard(group).status().unsealed_records == 0);
     until("every replica has sealed", is_sealed).await;
