@@ -2,7 +2,13 @@
 //!
 //! mimalloc returns pages a second after they became free, but looks for them only while it allocates or frees pages, and
 //! when a thread ends. A thread that starts and ends at once triggers that without unsafe code.
+//!
+//! A block that another thread has freed counts as used until the thread that allocated it collects its heap, which
+//! mimalloc does once in 10,000 slow-path allocations. An idle worker never gets there, so it makes them on purpose.
 
+use std::cell::Cell;
+use std::hint::black_box;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -11,14 +17,32 @@ use std::time::Duration;
 pub const IDLE_THREADS_END_AFTER: Duration = Duration::from_secs(1);
 
 const EVERY: Duration = Duration::from_secs(2);
+/// A worker collects its heap once in this many rounds. That takes about a millisecond.
+const ROUNDS_PER_COLLECTION: u32 = 5;
+/// mimalloc's `generic_collect` option, plus the step in which it counts.
+const ALLOCATIONS_PER_COLLECTION: usize = 11_000;
+/// Allocations above 1 KiB always take the slow path.
+const SLOW_PATH_BYTES: usize = 2048;
+
+static ROUNDS: AtomicU32 = AtomicU32::new(0);
+
+/// Collects the calling thread's heap if that is due. Workers call it before they sleep.
+pub fn collect_if_due() {
+    thread_local!(static COLLECTED: Cell<u32> = const { Cell::new(0) });
+    let due = ROUNDS.load(Ordering::Relaxed) / ROUNDS_PER_COLLECTION;
+    if COLLECTED.replace(due) != due {
+        (0..ALLOCATIONS_PER_COLLECTION).for_each(|_| drop(black_box(Vec::<u8>::with_capacity(SLOW_PATH_BYTES))));
+    }
+}
 
 /// Starts a thread that does this for as long as the process lives.
 pub fn return_free_memory() {
     let started = thread::Builder::new().name("allocator".into()).spawn(|| {
         loop {
             thread::sleep(EVERY);
+            ROUNDS.fetch_add(1, Ordering::Relaxed);
             // The allocation gives the thread a heap, whose end is what counts. Without a thread the next round tries again.
-            let purge = thread::Builder::new().spawn(|| drop(std::hint::black_box(Box::new(0u8))));
+            let purge = thread::Builder::new().spawn(|| drop(black_box(Box::new(0u8))));
             drop(purge.map(thread::JoinHandle::join));
         }
     });

@@ -95,6 +95,7 @@ fn runtime(workers: u16) -> std::io::Result<Runtime> {
     if workers > 1 {
         builder.worker_threads(workers.into());
     }
+    builder.on_thread_park(crate::allocator::collect_if_due);
     builder.thread_keep_alive(crate::allocator::IDLE_THREADS_END_AFTER).enable_all().build()
 }
 

@@ -116,7 +116,7 @@ impl Index {
     /// Whether the index should shrink: it has a line for each of the `held` ids, where a quarter of that is enough,
     /// or a pass is under way.
     pub fn is_oversized(&self, held: usize) -> bool {
-        self.shrink_next > 0 || self.lines > held + 4 * PARTS
+        self.shrink_next > 0 || self.lines > held + PARTS / 8
     }
 
     /// Rebuilds the next few parts without the positions that `is_held` denies, each as small as it can be.

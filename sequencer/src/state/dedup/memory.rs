@@ -31,14 +31,19 @@ impl Dedup {
     /// it is much too large.
     pub fn compact(&mut self, published: u64) {
         self.release(published);
+        if self.held_start() == self.next {
+            // The last chunk is never full, so `release` would keep it.
+            self.chunks.clear();
+            self.first = self.next;
+        }
         if self.is_index_oversized() {
-            let (first, next) = (self.first, self.next);
-            self.index.shrink_step(|position| full_position(position, first) < next);
+            let (first, held) = (self.first, self.held_start()..self.next);
+            self.index.shrink_step(|position| held.contains(&full_position(position, first)));
         }
     }
 
     fn is_index_oversized(&self) -> bool {
-        self.index.is_oversized((self.next - self.first) as usize)
+        self.index.is_oversized((self.next - self.held_start()) as usize)
     }
 }
 
@@ -89,5 +94,12 @@ mod tests {
         assert!((200_000..201_000).all(|n| finds(&dedup, n)));
         accept(&mut dedup, 201_000..230_000);
         assert!((200_000..230_000).all(|n| finds(&dedup, n)));
+
+        dedup.seal(TimeMs(2 * WINDOW_MS), LogIndex(2));
+        dedup.advance(TimeMs(4 * WINDOW_MS));
+        (0..100).for_each(|_| dedup.compact(2));
+        assert_eq!((dedup.chunks.len(), dedup.index.lines()), (0, 0), "an empty window takes no memory");
+        accept(&mut dedup, 230_000..240_000);
+        assert!((230_000..240_000).all(|n| finds(&dedup, n)) && !finds(&dedup, 229_999));
     }
 }
