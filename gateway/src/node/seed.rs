@@ -14,12 +14,29 @@ pub const DEMO_GROUP: &str = "welcome";
 /// Number of conversations searched for the group. If it is further down the list it is created again, which is a
 /// no-op.
 const LISTED: usize = 100;
+/// Attempts before a temporary failure stops the node.
+const ATTEMPTS: u32 = 5;
 /// Base of the seed's fixed request ids, which make its requests idempotent.
 const REQUEST: u128 = 0x0000_0000_0000_7000_8000_5eed_5eed_0000;
 
 /// Creates whatever is missing. Writes nothing if all of it exists, so a full disk cannot stop a node from serving
 /// reads.
+///
+/// Retries temporary failures, because a new cluster may still be electing its leaders.
 pub(super) async fn seed(services: &Services) -> Result<(), Fault> {
+    let mut attempts = 1;
+    loop {
+        match seed_once(services).await {
+            Err(fault) if !fault.retry_after.is_zero() && attempts < ATTEMPTS => {
+                attempts += 1;
+                tokio::time::sleep(fault.retry_after).await;
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+async fn seed_once(services: &Services) -> Result<(), Fault> {
     let mut users = Vec::new();
     for (n, (name, password)) in (1..).zip(DEMO_ACCOUNTS) {
         users.push(account(services, name, password, ClientMsgId(REQUEST + n)).await?);
