@@ -33,7 +33,9 @@ fn a_process_that_stays_unready_logs_what_it_waits_for_and_readyz_says_the_same(
     // It must not make itself the only voter.
     assert_waits_for(&stray.0, &stray.1, "the votes of nodes 1, 2 for shard");
 
+    // A node with an empty log needs answers from both others.
     first_of_three.spawn(2);
+    first_of_three.spawn(3);
     first_of_three.server(1).wait_for_line("no longer waiting");
     assert_eq!(page(first_of_three.http(1), "/readyz").get("waiting_for"), None);
 }
