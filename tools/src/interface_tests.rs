@@ -11,7 +11,7 @@ use clap::CommandFactory;
 use fanout::Code;
 use fanout::issuers::IssuerOptions;
 use fanout::push::options::{ApnsOptions, FcmOptions, HttpOptions, WebhookOptions};
-use gateway::config::Config;
+use gateway::config::{Config, Size};
 use gateway::wire::operation::Operation;
 use serde_json::{Value, json};
 
@@ -86,7 +86,10 @@ fn add_config_keys(names: &mut Names) {
     ];
     providers.iter().for_each(|provider| add_keys("push.providers.NAME.", provider, names));
     add_keys("auth.issuers.NAME.", &json!(IssuerOptions::default()), names);
-    add_keys("", &json!(Config::default()), names);
+    let mut config = Config::default();
+    // Optional keys are serialized only when they are set.
+    config.process.memory = Some(Size(1 << 30));
+    add_keys("", &json!(config), names);
 }
 
 fn add_keys(prefix: &str, table: &Value, names: &mut Names) {
