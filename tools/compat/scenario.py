@@ -80,8 +80,11 @@ class Round:
         self.register("erased")
         self.register("reader")
         direct = self.open("erased", "reader")
-        self.send("erased", direct, "written by the erased user")
-        self.send("reader", direct, "an answer")
+        written = self.send("erased", direct, "written by the erased user")
+        quote = {"seq_id": written, "sender": self.ids["erased"], "preview": "written by"}
+        answer = self.send("reader", direct, "an answer", extras={"reply_to": quote})
+        self.call("erased", "message.react", conversation=direct, seq_id=answer, reaction="bye")
+        self.call("erased", "conversation.draft", conversation=direct, text="never sent")
         self.check_history("reader", direct)
         self.skein.call("admin.erase_user", {"name": self.name("erased")})
         wait_until(lambda: not self.skein.call("admin.list_erasures", {})["erasures"], "the erasure to finish")
@@ -213,7 +216,7 @@ class Round:
         self.skein.call("webhook.set", {"name": self.name("archive"), "url": "log", "messages": True})
         self.check("ann", "bot.list", {})
         self.check(None, "bot.login", {"api_key": key["api_key"]}, ignore=["access_token", "access_expires_ms"])
-        self.check("ben", "device.list", {}, ignore=["devices"])
+        self.check("ben", "device.list", {}, lapses=True, ignore=["devices"])
 
     def removals(self) -> None:
         trimmed = self.open("cat", "dan")
