@@ -154,8 +154,8 @@ pub const TABLE: &[Refusals] = &[
         ],
     ),
     ("admin.look_at_cluster", &[]),
-    ("admin.upgrade_cluster", &[("boss", r#"{"without": [99]}"#, Code::BadField)]),
     ("admin.transfer_leads", &[("boss", r#"{"to": 99}"#, Code::BadField)]),
+    ("admin.upgrade_cluster", &[("boss", r#"{"without": [99]}"#, Code::BadField)]),
     (
         "webhook.set",
         &[
