@@ -103,6 +103,8 @@ fn with_old_nodes_that_hold_nothing_attempts_fail_and_only_causal_cuts_are_hande
         let cluster = busy_cluster().await;
         cluster.net.without_holds.lock().extend(NODES);
         assert!(assert_cuts_are_causal(&cluster).await > 0);
+        // One shard is now sealed well after the other, which leaves time for an effect to cross the cut.
+        cluster.net.slow_proposals.lock().insert((NodeId(3), NodeId(2)), Duration::from_millis(60));
         failed_attempts(&cluster).await
     });
     assert!(failed > 0, "no attempt needed the check");

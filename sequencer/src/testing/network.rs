@@ -39,6 +39,8 @@ pub(crate) struct Net {
     pub(crate) cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
     /// Nodes that do not know the request to hold effects, like those of the first release.
     pub(crate) without_holds: Mutex<BTreeSet<NodeId>>,
+    /// An extra delay for each proposal that the first node forwards to the second.
+    pub(crate) slow_proposals: Mutex<BTreeMap<(NodeId, NodeId), Duration>>,
 }
 
 /// A node from power on until power off.
@@ -160,6 +162,10 @@ impl Wires {
     async fn carry(self, mut proposals: mpsc::UnboundedReceiver<Sent>) {
         while let Some((to, proposal, answer)) = proposals.recv().await {
             self.repeat_late(to, &proposal);
+            let delay = self.net.slow_proposals.lock().get(&(self.from, to.node)).copied();
+            if let Some(delay) = delay {
+                Simulation::sleep(delay).await;
+            }
             let passed = self.net.pass(self.from, to).await;
             let taken = passed.and_then(|()| self.net.replicas(to)).and_then(|replicas| {
                 replicas.propose(to.shard, proposal).ok_or_else(|| unreachable(to, "nothing is taken there"))
