@@ -1,7 +1,7 @@
 //! The rules: each request, checked against applied state, becomes commands.
 //!
 //! What a service checks here it checks to refuse early and to say why; what decides is apply, in log order. Applied state may
-//! lag, so a check that can refuse reads fresh state or goes through [`confirm`].
+//! lag, so a check that can refuse reads fresh state or goes through `confirm.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
