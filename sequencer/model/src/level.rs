@@ -17,8 +17,10 @@ impl Level {
     pub const THIRD: Level = Level(3);
     /// The format level that adds the backend API.
     pub const FOURTH: Level = Level(4);
+    /// The format level that adds cluster membership changes and the audit log.
+    pub const FIFTH: Level = Level(5);
     /// The highest format level that this build reads and writes.
-    pub const NEWEST: Level = Level::FOURTH;
+    pub const NEWEST: Level = Level::FIFTH;
 
     /// Whether this build supports this format level.
     pub fn is_known(self) -> bool {
@@ -50,6 +52,10 @@ impl Level {
                 "service keys, with which a backend calls the HTTP API",
                 "system messages to a user, a group or everyone",
                 "a backend or an administrator can manage any group",
+            ],
+            Level::FIFTH => &[
+                "nodes can be added, drained, removed and replaced while the cluster serves",
+                "a replicated audit log of administrative actions",
             ],
             _ => &[],
         }
