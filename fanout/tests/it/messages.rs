@@ -137,8 +137,8 @@ async fn history_shows_members_only_records_from_their_membership_and_non_member
     let seqs = |page: &HistoryPage| page.records.iter().map(|r| r.head.seq.0).collect::<Vec<_>>();
     let all = history(ann, query(group)).await.unwrap();
     assert_eq!((seqs(&all), all.head, all.next_from), (vec![1, 2, 3, 4, 5, 6], SeqId(6), None));
-    let his = history(ben, query(group)).await.unwrap();
-    assert_eq!((seqs(&his), his.head), (vec![1, 2, 3, 5, 6], SeqId(6)));
+    let bens_page = history(ben, query(group)).await.unwrap();
+    assert_eq!((seqs(&bens_page), bens_page.head), (vec![1, 2, 3, 5, 6], SeqId(6)));
     let down = history(ben, HistoryQuery { newest_first: true, limit: 3, ..query(group) }).await.unwrap();
     assert_eq!((seqs(&down), down.next_from), (vec![6, 5, 3], Some(SeqId(2))));
     for conversation in [group, ConversationId::group(5), ConversationId(5), ConversationId::direct(ann, ben)] {

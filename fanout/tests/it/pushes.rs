@@ -509,7 +509,7 @@ async fn after_a_gateway_is_lost_only_users_who_do_not_reconnect_are_notified() 
     world.connect_device(cam);
     world.tails.unregister(GATEWAY).await;
     let seq = world.say(ann, group, "is anybody there?").await;
-    assert_eq!(woken.next_notification().await.user, dan, "he was not there before either");
+    assert_eq!(woken.next_notification().await.user, dan, "dan was not there before either");
 
     world.connect_device(ben);
     assert_eq!(world.services.receipts.delivered(ben, &[(group, seq)]).await, []);

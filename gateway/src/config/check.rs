@@ -36,7 +36,7 @@ impl Config {
         let (gateway, core) = (self.has_role(RoleName::Gateway), self.has_role(RoleName::Core));
         require(gateway || core, "roles", || "must be \"gateway\", \"core\" or both".into())?;
         require(gateway || self.core.listen.is_some(), "core.listen", || {
-            "a core without a gateway needs an address where gateways connect".into()
+            "a core node without the gateway role needs an address for gateways to connect to".into()
         })?;
         require(core || !self.gateway.cores.is_empty(), "gateway.cores", || {
             "a standalone gateway needs the addresses of core nodes: --core ADDR,ADDR".into()

@@ -79,7 +79,7 @@ impl Judge for HookClient {
                     .filter(|verdicts| verdicts.len() == questions.len())
                     .ok_or_else(|| "the response does not contain one verdict per message".to_owned()),
                 Err(Pushed::Refused { reason }) => Err(reason),
-                Err(_) => Err("the hook is unreachable or temporarily unavailable".to_owned()),
+                Err(_) => Err("the before_send hook is unreachable or temporarily unavailable".to_owned()),
             };
             self.log_availability(&verdicts);
             verdicts.ok()

@@ -37,7 +37,9 @@ pub(super) async fn reconcile(node: &NodeLevel, sequencer: &Sequencer) -> Result
     let level = sequencer.level();
     for step in level.steps_to(Level::NEWEST) {
         let adds = step.adds().join("; ");
-        tracing::warn!("the data is at level {level}; run `skein cluster upgrade` to enable level {step}: {adds}");
+        tracing::warn!(
+            "the data is at format level {level}; run `skein cluster upgrade` to enable level {step}: {adds}"
+        );
     }
     Ok(())
 }

@@ -79,7 +79,10 @@ impl GatewayNode {
         let _ = running.set((cores.clone(), Arc::downgrade(&gateway)));
         let accepting = tokio::spawn(gateway.clone().serve(client_port.listen()?, tls));
         http_server.calls.set_gateway(&gateway);
-        http_server.readiness.serve(readiness_probes(cores.clone()), "no core is followed").await;
+        http_server
+            .readiness
+            .serve(readiness_probes(cores.clone()), "this gateway is not connected to a core node")
+            .await;
         let drain_timeout = config.drain_timeout.0;
         let reloader = Reloader { certificates, core: None };
         Ok(GatewayNode { client_addr, http_addr, cores, gateway, http_server, accepting, drain_timeout, reloader })
@@ -132,7 +135,7 @@ fn initial_status(config: &Config, plan: &MemoryPlan, listen: SocketAddr) -> Gat
         listen: listen.to_string(),
         tls: config.has_tls(),
         core: None,
-        reason: Some("no core has answered yet".into()),
+        reason: Some("no core node has answered yet".into()),
         connections: 0,
         uptime_seconds: 0,
         memory: MemoryStatus::from_plan(plan),

@@ -9,7 +9,7 @@ pub enum InputError {
     /// A segment's range is invalid. Either its range of segment numbers or of log entries ends before it begins, or it
     /// is an unmerged (level 0) segment with more than one segment number. Each flush of the journal to a segment file
     /// (a seal) gets one number.
-    #[error("invalid span: seals {first} to {last}, entries after {after} up to {upto}")]
+    #[error("invalid segment range: segment numbers {first} to {last}, log entries after {after} up to {upto}")]
     BadSpan {
         /// The number of the first segment in the range.
         first: SegmentOrdinal,
@@ -22,7 +22,7 @@ pub enum InputError {
         upto: LogIndex,
     },
     /// A conversation that sorts before the previous one.
-    #[error("conversation {conversation} is out of order after {last}")]
+    #[error("conversation {conversation} was added after {last}, but conversations must be in ascending order")]
     Unsorted {
         /// The conversation that is out of order.
         conversation: ConversationId,
@@ -72,7 +72,7 @@ pub enum InputError {
         index: LogIndex,
     },
     /// A body, key or value that exceeds its size limit.
-    #[error("{what} of {bytes} bytes: the limit is {limit}")]
+    #[error("{what} of {bytes} bytes is too large: the limit is {limit}")]
     TooLarge {
         /// The kind of item that is too large.
         what: &'static str,

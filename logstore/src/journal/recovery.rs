@@ -160,7 +160,9 @@ fn open_with_header_at(disk: &dyn Disk, number: u32, path: String) -> Result<Rea
                 what: format!("the file's header has a different file number, {}", head.number),
             });
         }
-        None => return Err(corruption(number, 0, "the file's header has a checksum mismatch", "all in this file")),
+        None => {
+            return Err(corruption(number, 0, "the file's header has a checksum mismatch", "all those in this file"));
+        }
     };
     Ok(ReadyFile { head, file })
 }

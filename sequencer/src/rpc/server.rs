@@ -407,7 +407,7 @@ fn decode_next_append(shard: ShardId, message: Result<Bytes, Status>) -> Option<
     match decode_append(message.ok()?) {
         Ok((of, append)) if of == shard => Some(append),
         other => {
-            tracing::warn!(%shard, wrong = ?other.err(), "rejected an invalid append from another node");
+            tracing::warn!(%shard, wrong = ?other.err(), "rejected an invalid Raft append request from another node");
             None
         }
     }

@@ -46,7 +46,7 @@ pub(crate) enum DeliveryError {
     Refused(ProposalError),
     #[error("target shard {0} is not known on this node")]
     Unknown(ShardId),
-    #[error("the target shard returned {0:?}")]
+    #[error("the target shard returned an unexpected outcome: {0:?}")]
     Outcome(Outcome),
 }
 

@@ -254,7 +254,7 @@ impl ShardState {
 
     /// A conversation's row.
     pub fn conversation(&self, id: ConversationId) -> Option<&ConversationRow> {
-        debug_assert!(self.is_near(&Key::Conversation(id)), "the row is not in memory");
+        debug_assert!(self.is_near(&Key::Conversation(id)), "a state row was read before being loaded");
         self.conversations.get(&id)
     }
 
@@ -265,13 +265,13 @@ impl ShardState {
 
     /// A user's relation to a peer, if this is the user's home shard.
     pub fn relation(&self, user: UserId, peer: UserId) -> Option<&RelationRow> {
-        debug_assert!(self.is_near(&Key::Relation(user, peer)), "the row is not in memory");
+        debug_assert!(self.is_near(&Key::Relation(user, peer)), "a state row was read before being loaded");
         self.relations.get(&(user, peer))
     }
 
     /// A member's row, including that of a former member.
     pub fn member(&self, conversation: ConversationId, user: UserId) -> Option<&MemberRow> {
-        debug_assert!(self.is_near(&Key::Member(conversation, user)), "the row is not in memory");
+        debug_assert!(self.is_near(&Key::Member(conversation, user)), "a state row was read before being loaded");
         self.members.get(&(conversation, user)).filter(|row| !row.is_blank())
     }
 
@@ -298,25 +298,25 @@ impl ShardState {
 
     /// A user's account row, if this is the user's home shard.
     pub fn user(&self, id: UserId) -> Option<&UserRow> {
-        debug_assert!(self.is_near(&Key::User(id)), "the row is not in memory");
+        debug_assert!(self.is_near(&Key::User(id)), "a state row was read before being loaded");
         self.users.get(&id)
     }
 
     /// The row that records who has claimed a name, if this shard stores that name.
     pub fn name(&self, name: &str) -> Option<&NameRow> {
-        debug_assert!(self.is_near(&Key::Name(name.to_owned())), "the row is not in memory");
+        debug_assert!(self.is_near(&Key::Name(name.to_owned())), "a state row was read before being loaded");
         self.names.get(name)
     }
 
     /// An uploaded file's row. Only the shard that stores the account of the file's owner has it.
     pub fn media(&self, id: MediaId) -> Option<&MediaRow> {
-        debug_assert!(self.is_near(&Key::Media(id)), "the row is not in memory");
+        debug_assert!(self.is_near(&Key::Media(id)), "a state row was read before being loaded");
         self.media.get(&id)
     }
 
     /// A user's upload usage. Only the shard that stores the user's account has it.
     pub fn uploads(&self, user: UserId) -> Option<&UploadsRow> {
-        debug_assert!(self.is_near(&Key::Uploads(user)), "the row is not in memory");
+        debug_assert!(self.is_near(&Key::Uploads(user)), "a state row was read before being loaded");
         self.uploads.get(&user)
     }
 

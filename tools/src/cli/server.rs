@@ -229,7 +229,7 @@ fn gateway_start_message(gateway: &GatewayNode, config: &Config, cores: &str) ->
         format!("skein {} is ready, as a standalone gateway", env!("CARGO_PKG_VERSION")),
         format!("  clients     {server} ({tls})"),
         describe_http_listeners(config, gateway.http_addr(), gateway.admin_addr()),
-        format!("  cores       {cores}: uses one at a time and fails over to the next"),
+        format!("  cores       {cores}: this gateway uses one core node at a time and fails over to the next"),
         "  data        none: this process is stateless and can be killed and restarted at any time".into(),
         format!("  next        skein --server {server} health"),
     ]

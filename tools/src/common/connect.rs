@@ -58,5 +58,5 @@ pub fn with_roots_in<T>(file: &Path, trust: impl FnOnce(&[u8]) -> Result<T, Stri
 pub fn resolve(server: &str) -> Result<SocketAddr, Failure> {
     let unreachable = |error: anyhow::Error| Failure::Unreachable(error.context(format!("cannot resolve {server}")));
     let mut found = server.to_socket_addrs().map_err(|error| unreachable(error.into()))?;
-    found.next().ok_or_else(|| unreachable(anyhow::anyhow!("the name resolves to no address")))
+    found.next().ok_or_else(|| unreachable(anyhow::anyhow!("the host name resolves to no address")))
 }

@@ -57,7 +57,7 @@ impl Removals {
     /// Starts the retention job. Only the first call has an effect.
     pub(in crate::service) fn start_retention_job(&self, policy: RetentionPolicy) {
         if self.default.set(policy.default).is_err() {
-            return tracing::warn!("retention is already running");
+            return tracing::warn!("the message retention job is already running");
         }
         tokio::spawn(retention::run_retention_job(Arc::downgrade(&self.core), policy));
     }

@@ -82,7 +82,7 @@ impl Imports {
                 Err(error) => tracing::error!(%error, "an import task failed"),
             }
         }
-        let unknown = || crate::service::timeout("an import step");
+        let unknown = || crate::service::timeout("applying part of the import");
         answers.into_iter().map(|answer| answer?.then_some(()).ok_or_else(unknown)).collect()
     }
 

@@ -176,9 +176,10 @@ impl Media {
         row: &MediaRow,
         by: Option<ConversationId>,
     ) -> Result<bool, RequestError> {
-        let his = self.referring_conversations_of_user(user, row).await?;
-        let is_asked =
-            |conversation: ConversationId| his.contains(&conversation) && by.is_none_or(|by| by == conversation);
+        let user_conversations = self.referring_conversations_of_user(user, row).await?;
+        let is_asked = |conversation: ConversationId| {
+            user_conversations.contains(&conversation) && by.is_none_or(|by| by == conversation)
+        };
         for &(conversation, seq) in row.messages.iter().rev().filter(|(conversation, _)| is_asked(*conversation)) {
             if self.can_read_message_with_media(user, conversation, seq, media).await? {
                 return Ok(true);

@@ -157,7 +157,7 @@ impl Receipts {
         for (position, &(conversation, seq)) in moves.iter().enumerate() {
             let first = (conversation, SeqId(1));
             if seq == SeqId(0) && self.inner.validate_receipt_update(user, first, CursorKind::Read).await.is_ok() {
-                let fault = RequestError::new(Code::BadField, "seq_id: a receipt must name a record");
+                let fault = RequestError::new(Code::BadField, "seq_id: must be at least 1 in a receipt");
                 refused.push((position as u32, fault));
             }
         }
@@ -295,7 +295,7 @@ impl ReceiptsInner {
                 stored = self.store(shard, chunk).await;
             }
             if let Err(error) = stored {
-                tracing::debug!(shard = %shard.id(), ?error, "cannot store cursor updates; will retry");
+                tracing::debug!(shard = %shard.id(), ?error, "cannot store receipt cursor updates; will retry");
                 pending.lock().requeue_cursors(chunk);
             }
         }

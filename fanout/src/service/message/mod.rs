@@ -236,7 +236,9 @@ fn visible_query_range(
     match () {
         () if low > high_or_head => bad("the history range is reversed: its start is past its end"),
         // The width limit does not apply to an open-ended range, because reading it costs no more than one page.
-        () if query.to != SeqId(0) && high != SeqId(0) && high.0 - low.0 > span_max => bad("the range is too wide"),
+        () if query.to != SeqId(0) && high != SeqId(0) && high.0 - low.0 > span_max => {
+            bad("the history range is too wide")
+        }
         () => Ok(visible.within(low, high_or_head)),
     }
 }

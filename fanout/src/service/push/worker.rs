@@ -146,7 +146,7 @@ async fn run_while_leader(shard: Arc<Shard>, pushes: Arc<PushContext>, options: 
                 tracing::warn!(
                     shard = shard.id().0,
                     %fault,
-                    "push notifications failed; resuming from the saved position"
+                    "sending push notifications failed; resuming from the saved log position"
                 );
             }
         }

@@ -501,5 +501,5 @@ where
 
 async fn with_timeout<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     let called = tokio::time::timeout(CONNECT_TIMEOUT, call).await;
-    called.unwrap_or_else(|_| Err(Status::deadline_exceeded("the core did not respond in time")))
+    called.unwrap_or_else(|_| Err(Status::deadline_exceeded("the core node did not respond in time")))
 }

@@ -43,9 +43,11 @@ impl From<Unanswered> for RequestError {
     fn from(unanswered: Unanswered) -> RequestError {
         let after = Duration::from_millis(100);
         match unanswered {
-            Unanswered::Full => RequestError::later(Code::Busy, "too many requests are queued for the core", after),
+            Unanswered::Full => {
+                RequestError::later(Code::Busy, "too many requests are queued for the core node", after)
+            }
             Unanswered::Unsent => {
-                RequestError::later(Code::Unavailable, "this gateway cannot reach any core: try again", after)
+                RequestError::later(Code::Unavailable, "this gateway cannot reach any core node: try again", after)
             }
             Unanswered::Lost => RequestError::later(
                 Code::Timeout,

@@ -56,7 +56,7 @@ impl RequestHandler {
             None => single_part_response(
                 ready(refusal_response(&RequestError::new(
                     Code::UnknownOperation,
-                    "this core runs an older version that does not support the request",
+                    "this core node runs an older version that does not support the request",
                 )))
                 .boxed(),
             ),

@@ -299,7 +299,7 @@ impl StreamingService<proto::Questions> for RequestStreamRpc {
             let followed = served.links.lock().get(&link).cloned();
             followed.ok_or_else(|| {
                 Status::failed_precondition(
-                    "unknown link: a gateway must open its follow stream before sending requests",
+                    "unknown link id: a gateway must open its Follow stream to this core node before sending requests",
                 )
             })
         });

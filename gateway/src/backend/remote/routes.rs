@@ -172,7 +172,7 @@ impl Routes {
             self.state.lock().links.insert(node, Some(link.clone()));
             let over = tokio::select! {
                 over = link.wait_until_closed(&mut live) => format!("{over:?}"),
-                () = self.wait_until_not_leader(node) => "the core no longer leads any shard".to_string(),
+                () = self.wait_until_not_leader(node) => "the core node no longer leads any shard".to_string(),
             };
             tracing::info!(node = node.0, over, "closed the direct route to a core node");
             self.state.lock().links.insert(node, None);

@@ -51,7 +51,7 @@ impl SendPipeline {
     /// current one.
     pub(super) fn enter_epoch(&mut self, epoch: u32) -> Result<bool, RequestError> {
         if epoch < self.chosen {
-            let what = format!("epoch {epoch} has ended; this connection is in epoch {}", self.chosen);
+            let what = format!("send epoch {epoch} has ended; this connection is in epoch {}", self.chosen);
             return Err(RequestError::new(Code::PredecessorFailed, what));
         }
         let is_new = epoch > self.chosen;

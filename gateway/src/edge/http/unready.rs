@@ -26,7 +26,7 @@ pub(crate) async fn log_while_unready(readiness: Arc<Readiness>) {
             }
             None => {
                 if outage.take().is_some_and(|outage| outage.is_logged) {
-                    tracing::info!("no longer waiting to become ready");
+                    tracing::info!("this node is no longer waiting to become ready");
                 }
             }
         }

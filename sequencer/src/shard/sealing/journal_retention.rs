@@ -30,7 +30,7 @@ pub(crate) async fn purge(shard: &Shard) {
         tracing::warn!(
             shard = shard.id().0,
             %error,
-            "cannot purge sealed entries from the journal; will retry after the next segment is written"
+            "cannot purge journal entries that are already in segments; will retry after the next segment is written"
         );
     }
 }

@@ -157,7 +157,7 @@ fn write_segment(
             .expect("the records to be sealed stay in memory until their segment is published");
         let rows = state
             .frozen(frozen.generation)
-            .expect("the state rows to be sealed stay in memory until their segment is published");
+            .expect("state rows being written to a segment stay in memory until that segment is published");
         (slots, rows, records.sealed().clone())
     };
     let ordinal = SegmentOrdinal(frozen.generation);

@@ -43,7 +43,7 @@ impl ShardState {
 
     pub(in crate::state) fn account_mut(&mut self, user: UserId) -> Result<&mut UserRow, Refusal> {
         self.account(user)?;
-        Ok(self.users.get_mut(&user).expect("the row was just read"))
+        Ok(self.users.get_mut(&user).expect("the user row exists, because it was just read"))
     }
 
     fn sign_out(&mut self, user: UserId, sessions: Sessions, out: &mut Applied) -> Result<Outcome, Refusal> {

@@ -136,7 +136,7 @@ impl ShardState {
     ) -> Outcome {
         let waiting = self.outboxes.get(&to).is_some_and(|row| row.first <= upto && !row.effects.is_empty());
         if incarnation == self.own.incarnation && waiting {
-            let row = self.outboxes.get_mut(&to).expect("the row was just read");
+            let row = self.outboxes.get_mut(&to).expect("the outbox row exists, because it was just read");
             let acknowledged = upto.min(row.next_sequence_number() - 1) - (row.first - 1);
             row.effects.drain(..acknowledged as usize);
             row.first += acknowledged;

@@ -209,7 +209,7 @@ impl ShardState {
         let at = self.at_seals.iter().rev().nth(age)?.clone();
         debug_assert_eq!(
             at.row.generation, generation,
-            "the frozen rows must belong to the requested seal, because seals are numbered consecutively"
+            "the row snapshot must belong to the requested segment, because segments are numbered consecutively"
         );
         Some(FrozenGeneration {
             at,

@@ -116,7 +116,7 @@ impl Rebuild {
     fn install_resident_rows(&mut self) -> Result<(ShardRow, Option<Figures>)> {
         let shard = self.state.shard();
         let wrong = |what: String| Error::Rows { shard, what };
-        let Some(row) = self.shard_row.take() else { return Err(wrong("the shard's own row is missing".into())) };
+        let Some(row) = self.shard_row.take() else { return Err(wrong("the shard's metadata row is missing".into())) };
         if row.own.shard != shard {
             return Err(wrong(format!("the sealed rows belong to shard {}", row.own.shard)));
         }
@@ -294,7 +294,7 @@ fn check_dedup_window(row: &ShardRow) -> std::result::Result<(), &'static str> {
             Err("the generation number is at its maximum and cannot be incremented")
         }
         Some(last) if last.after >= row.applied => {
-            Err("the dedup window ends after the Seal command that this state was saved at")
+            Err("the deduplication window extends past the log entry at which this state was saved")
         }
         Some(_) if !row.window.windows(2).all(follows) => Err("the dedup window has a gap"),
         Some(_) => Ok(()),

@@ -343,11 +343,13 @@ fn beyond_the_unread_limit_friend_requests_are_listed_but_not_added_to_the_syste
     let flood: Vec<Command> = (0..10_000).map(|n| signal_command(a, stranger, id_at(START_MS, 100 + n), b"")).collect();
     assert!(log.apply(&flood).outcomes.iter().all(|outcome| matches!(outcome, Outcome::Sent(_))));
 
-    let (his, hers) = (log.group(1, &[stranger.0]), log.group(2, &[a.0]));
+    let (strangers_group, own_group) = (log.group(1, &[stranger.0]), log.group(2, &[a.0]));
     let requests = GroupEdited::Set(GroupSet { joining: Some(Joining::Requested), ..GroupSet::default() });
-    for (group, actor, what) in
-        [(his, stranger, GroupEdited::Invited(vec![a])), (hers, a, requests), (hers, stranger, GroupEdited::Asked)]
-    {
+    for (group, actor, what) in [
+        (strangers_group, stranger, GroupEdited::Invited(vec![a])),
+        (own_group, a, requests),
+        (own_group, stranger, GroupEdited::Asked),
+    ] {
         assert!(matches!(log.one(edit(group, actor.0, what, id_at(START_MS, 1))), Outcome::Sent(_)));
     }
     for step in [friend_request(), FriendStep::Withdraw, friend_request()] {

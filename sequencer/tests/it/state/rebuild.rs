@@ -459,7 +459,7 @@ fn the_dedup_window_is_refilled_in_order_and_only_with_valid_records() {
             other => panic!("{other:?}"),
         }
     };
-    assert_eq!(refused(&[heads[2], heads[1]]), "message ids of a later seal were restored before this record's id");
+    assert_eq!(refused(&[heads[2], heads[1]]), "message ids of a later segment were restored before this record's id");
     assert_eq!(
         refused(&[RecordHead { index: LogIndex(99), ..heads[3] }]),
         "the record was accepted after the last seal, so it cannot come from a segment file"

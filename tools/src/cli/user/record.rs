@@ -412,7 +412,7 @@ fn describe_group_edit(what: &GroupEdited, names: &Names) -> String {
         GroupEdited::Pinned { seq, is_pinned: false } => format!("unpinned message {seq}"),
         GroupEdited::Invited(_) => format!("{} invited", users()),
         GroupEdited::Asked => "asked to join".into(),
-        GroupEdited::Declined(_) => format!("{} did not join", users()),
+        GroupEdited::Declined(_) => format!("{} did not join the group", users()),
         GroupEdited::Dissolved => "dissolved the group".into(),
         GroupEdited::Lifetime(0) => "new messages no longer disappear".into(),
         GroupEdited::Lifetime(ms) => format!("new messages disappear after {}", lifetime(*ms)),

@@ -92,7 +92,10 @@ fn fetch_shard_entries(
     };
     let after = LogIndex(from.upto_index);
     if after > upto {
-        return Ok(Err(format!("shard {id} ended at entry {after} in backup {}, but now ends at {upto}", before.save)));
+        return Ok(Err(format!(
+            "the log of shard {id} ended at entry {after} in backup {}, but now ends at {upto}",
+            before.save
+        )));
     }
     if after == upto {
         return Ok(Ok(()));

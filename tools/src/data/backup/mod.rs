@@ -148,7 +148,7 @@ impl Row for SaveRow {
         "bytes",
         "new files",
         "new bytes",
-        "any point from",
+        "restorable from",
         "to",
         "state",
     ];

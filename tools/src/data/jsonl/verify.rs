@@ -366,7 +366,7 @@ impl Verifier {
 
     fn verify_trimmed_range(&mut self, range: &Trimmed) -> CheckResult {
         require(range.first <= range.last && range.ordinal_before <= range.ordinal, || {
-            "the trimmed range is empty".into()
+            "the range of trimmed records ends before it begins".into()
         })?;
         let id = ConversationId(range.conversation.0);
         self.check_next_records(id, (range.first, range.last), (range.ordinal_before, range.ordinal), range.time_ms)

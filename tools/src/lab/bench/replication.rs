@@ -130,7 +130,7 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
             TARGET_MESSAGES_PER_SECOND,
         ),
         Gate::at_most("p99 of single messages over the floor", over_floor, TARGET_P99_TO_BASELINE_RATIO),
-        Gate::at_most("cores of an idle cluster", idle.cores, TARGET_IDLE_CPU_CORES),
+        Gate::at_most("CPU cores used by an idle cluster", idle.cores, TARGET_IDLE_CPU_CORES),
     ];
     let of_alone = together.sends_per_s / alone.sends_per_s;
     let figures = ReplicationReport {
@@ -161,8 +161,8 @@ fn measure_idle_cpu_cores(args: &Args) -> anyhow::Result<f64> {
 impl ReplicationReport {
     fn labelled_load_reports(&self) -> [(&'static str, &Report); 4] {
         [
-            ("one node, frames of 64", &self.alone),
-            ("cluster, frames of 64", &self.cluster),
+            ("one node, 64 messages/frame", &self.alone),
+            ("cluster, 64 messages/frame", &self.cluster),
             ("one node, single messages", &self.single_alone),
             ("cluster, single messages", &self.single),
         ]

@@ -61,7 +61,7 @@ pub fn print_report(report: &impl Printable, format: Format) -> Outcome {
     }
     match report.faults() {
         0 => Ok(()),
-        faults => Err(Failure::Mismatch(format!("the checker found {faults} faults (see the results)"))),
+        faults => Err(Failure::Mismatch(format!("the delivery checker found {faults} faults (see the results)"))),
     }
 }
 

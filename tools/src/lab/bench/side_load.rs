@@ -159,7 +159,10 @@ impl SideLoadReport {
     pub fn to_text(&self) -> String {
         let (alone, beside) = (self.alone_ms, self.beside_ms);
         let faults = self.faults;
-        format!("{:.0}/s, p99 {:.2} ms alone, {:.2} ms under load; {faults} faults", self.rate, alone.p99, beside.p99)
+        format!(
+            "{:.0}/s, p99 {:.2} ms without load, {:.2} ms under load; {faults} faults",
+            self.rate, alone.p99, beside.p99
+        )
     }
 }
 

@@ -207,7 +207,7 @@ fn verify_catch_up(reader: &Reader, acked: &[(u64, u64)], received: &CatchUpData
 impl Report {
     /// Adds the results of the other users' traffic.
     fn add_background_load_results(&mut self, beside: SideLoadReport, times: u64) {
-        self.gates.push(Gate::at_most("p99 beside over alone", beside.ratio, TARGET_SIDE_LOAD_P99_RATIO));
+        self.gates.push(Gate::at_most("other users' p99, loaded / unloaded", beside.ratio, TARGET_SIDE_LOAD_P99_RATIO));
         (self.beside, self.times_beside) = (Some(beside), Some(times));
     }
 }

@@ -36,7 +36,7 @@ pub(crate) async fn upgrade(core: &LocalCore, _: Caller, body: Bytes) -> Answer 
     let obstacles = if from < to { upgrade_blockers(&nodes, &request.without, to) } else { Vec::new() };
     if from < to && obstacles.is_empty() && !request.dry_run {
         raise_format_level(core, &request.without, to).await.map_err(|why| {
-            let what = format!("the upgrade to level {to} is not finished ({why}): run it again");
+            let what = format!("the upgrade to format level {to} is not finished ({why}): run it again");
             RequestError::later(Code::Busy, what, RETRY_AFTER)
         })?;
     }
@@ -76,7 +76,7 @@ async fn raise_format_level(core: &LocalCore, without: &[u64], level: Level) -> 
     core.level.raise(level).await.map_err(|error| error.to_string())?;
     let is_missing = |node: &NodeReport| convert::level(node.directory_level) < level && !without.contains(&node.node);
     if let Some(node) = collect_node_reports(core).await.into_iter().find(is_missing) {
-        return Err(format!("node {} has not confirmed the new level: {}", node.node, node.unreachable));
+        return Err(format!("node {} has not confirmed the new format level: {}", node.node, node.unreachable));
     }
     core.sequencer().raise_shards(level).await.map_err(|error| error.to_string())
 }

@@ -51,7 +51,7 @@ impl Dedup {
         };
         let following = self.window.get(place + 1).unwrap_or(&self.current);
         if following.first != self.next {
-            return Err("message ids of a later seal were restored before this record's id");
+            return Err("message ids of a later segment were restored before this record's id");
         }
         let key = MessageKey { conversation: head.conversation, sender: head.sender, id: head.client_msg_id };
         if !key.is_possible(level) {

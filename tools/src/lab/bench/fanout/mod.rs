@@ -130,7 +130,7 @@ fn measure(args: &Args, load: Load, target: &Target) -> Result<Report, Failure> 
     drop(runtime);
     let servers = target.servers(&group.server)?;
 
-    eprintln!("bench: measuring the baseline, a bare loop that writes to as many sockets");
+    eprintln!("bench: measuring the baseline, a bare loop that writes to the same number of sockets");
     let floor = baseline::measure(&group, load.rate, BASELINE_SECONDS, args.receivers)?;
     let once = |group: &mut Group| Round::run(args, load, target, group, &servers);
     let stalled = args.stalled.map(|members| Stalled::beside(target, &mut group, members, once)).transpose()?;

@@ -132,19 +132,14 @@ impl Report {
             }
             (None, None) => {}
         }
-        gates.extend(
-            self.beside
-                .iter()
-                .map(|beside| Gate::at_most("p99 beside over alone", beside.ratio, TARGET_SIDE_LOAD_P99_RATIO)),
-        );
+        gates.extend(self.beside.iter().map(|beside| {
+            Gate::at_most("other users' p99, loaded / unloaded", beside.ratio, TARGET_SIDE_LOAD_P99_RATIO)
+        }));
         if let Some(stalled) = &self.stalled {
             let grown = stalled.grown_mib();
-            gates.extend(grown.map(|mib| Gate::at_most("MiB for who reads nothing", mib, TARGET_STALLED_MEMORY_MIB)));
-            gates.push(Gate::at_most(
-                "p99 beside who reads nothing, over before",
-                stalled.ratio,
-                TARGET_STALLED_P99_RATIO,
-            ));
+            gates
+                .extend(grown.map(|mib| Gate::at_most("MiB used for stalled readers", mib, TARGET_STALLED_MEMORY_MIB)));
+            gates.push(Gate::at_most("p99 with / without stalled readers", stalled.ratio, TARGET_STALLED_P99_RATIO));
         }
         gates
     }
@@ -171,7 +166,7 @@ impl Printable for Report {
             ("attach", self.attach_ms.to_text()),
         ];
         rows.extend(self.beside.iter().map(|beside| ("between two", beside.to_text())));
-        rows.extend(self.stalled.iter().map(|stalled| ("who reads nothing", stalled.to_text())));
+        rows.extend(self.stalled.iter().map(|stalled| ("stalled readers", stalled.to_text())));
         rows
     }
 

@@ -73,7 +73,7 @@ impl Stalled {
         crowd.connect(members)?;
         let before = load(group).map(|round| (round.receive_ms(), round.faults()))?;
 
-        eprintln!("bench: {members} members stop reading");
+        eprintln!("bench: making {members} members stop reading from their connections");
         std::thread::sleep(SETTLE_TIME);
         let reading = total_resident_bytes(&target.pids);
         crowd.send(&WorkerCommand::StopReading)?;

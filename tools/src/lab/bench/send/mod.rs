@@ -131,7 +131,11 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
         report.websocket = Some(WebSocketReport::compare(measure_once(Load { websocket: true, ..load })?, &report));
     }
     print_send_report(&report, globals.output)?;
-    if report.is_clean() { Ok(()) } else { Err(Failure::Mismatch("the checker found faults (see the results)".into())) }
+    if report.is_clean() {
+        Ok(())
+    } else {
+        Err(Failure::Mismatch("the delivery checker found faults (see the results)".into()))
+    }
 }
 
 /// Runs a load on a local node and returns the report without printing it.

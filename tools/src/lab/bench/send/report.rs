@@ -166,7 +166,7 @@ impl Report {
         ];
         if let Some(journal) = &self.journal {
             let words = format!(
-                "{:.0} syncs/s of {:.0} KiB, {:.0} messages each",
+                "{:.0} syncs/s, each of {:.0} KiB and {:.0} messages",
                 journal.syncs_per_s,
                 journal.block_bytes / 1024.0,
                 journal.messages_per_sync
