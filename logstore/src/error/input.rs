@@ -94,8 +94,8 @@ pub enum InputError {
     /// The caller named an earlier segment that holds a conversation, but that segment is not older than the one being
     /// built.
     #[error(
-        "conversation {conversation}: seal {previous} is not before this segment, but is given as the \
-         conversation's previous segment"
+        "conversation {conversation}: its previous segment is given as ordinal {previous}, which is not older \
+         than the segment being written"
     )]
     NotBefore {
         /// The conversation.

@@ -317,7 +317,9 @@ impl SegmentSet {
 
     fn missing_conversation_error(&self, conversation: ConversationId, ordinal: SegmentOrdinal) -> Error {
         let shard = self.manifest.shard();
-        let what = format!("conversation {conversation} is missing from seal {ordinal}, which should contain it");
+        let what = format!(
+            "conversation {conversation} is missing from the segment with ordinal {ordinal}, which should contain it"
+        );
         Error::ManifestRot { path: Manifest::path(shard), shard, what }
     }
 }

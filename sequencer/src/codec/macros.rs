@@ -199,7 +199,7 @@ impl TagSet {
     /// Returns the union of two sets. Panics if a tag is in both.
     pub const fn union(self, other: TagSet) -> TagSet {
         let (TagSet([a0, a1]), TagSet([b0, b1])) = (self, other);
-        assert!(a0 & b0 == 0 && a1 & b1 == 0, "two layouts have the same tag");
+        assert!(a0 & b0 == 0 && a1 & b1 == 0, "two encoding layouts have the same tag byte");
         TagSet([a0 | b0, a1 | b1])
     }
 

@@ -42,7 +42,7 @@ pub enum Redaction {
 }
 
 layouts! {
-    Redaction, unknown "a known redaction step";
+    Redaction, unknown "a known kind of redaction command";
     since SECOND {
         1 => Redaction::Record { conversation, seq, part };
         2 => Redaction::Row { user, texts, key: RedactedRowKey };

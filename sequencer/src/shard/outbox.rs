@@ -120,7 +120,12 @@ async fn deliver_all_to_shard(
             Ok(true) => wait = BACKOFF_INITIAL,
             Ok(false) => break,
             Err(stuck) => {
-                tracing::debug!(from = shard.id().0, to = to.0, %stuck, "cannot deliver effects to another shard; will retry");
+                tracing::debug!(
+                    from = shard.id().0,
+                    to = to.0,
+                    %stuck,
+                    "cannot deliver cross-shard effects (state updates) to their target shard; will retry"
+                );
                 runtime::sleep(wait).await;
                 wait = (wait * 2).min(BACKOFF_MAX);
             }

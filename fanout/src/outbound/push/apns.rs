@@ -219,7 +219,7 @@ impl ProviderTokenSigner {
             Ok(bearer) => *made = SignedToken { at: now, bearer },
             // Signing with this key has succeeded before. Keep using the old provider token, and let Apple accept or
             // reject it.
-            Err(error) => tracing::error!(%error, "cannot sign a provider token"),
+            Err(error) => tracing::error!(%error, "cannot sign an APNs provider token"),
         }
     }
 }

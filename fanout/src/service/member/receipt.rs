@@ -466,7 +466,7 @@ impl PendingCursors {
     /// Merges a cursor update into the buffer. Returns `false` if it does not advance the buffered cursor.
     fn buffer_update(&mut self, key: MemberKey, new: BufferedCursors) -> Result<bool, RequestError> {
         if self.cursors.len() >= PENDING_CURSORS_MAX && !self.cursors.contains_key(&key) {
-            return Err(RequestError::later(Code::Busy, "too many cursor updates are pending", BATCH_PAUSE_MAX));
+            return Err(RequestError::later(Code::Busy, "too many receipt updates are pending", BATCH_PAUSE_MAX));
         }
         let kept = self.cursors.entry(key).or_default();
         let is_news = new.delivered > kept.delivered || new.read > kept.read;

@@ -466,7 +466,7 @@ fn send_outcomes_from_response(answer: Result<answer::What, Unanswered>, message
 }
 
 fn mismatched_response() -> RequestError {
-    RequestError::new(Code::Internal, "the core returned a response of the wrong type")
+    RequestError::new(Code::Internal, "the core node returned a response of the wrong type")
 }
 
 /// Returns a connected gRPC client.

@@ -118,7 +118,7 @@ impl RequestHandler {
             Ok(outcomes) => answer::What::Sent(convert::encode_send_outcomes(&outcomes)),
             Err(_) => refusal_response(&RequestError::new(
                 Code::Internal,
-                "the core dropped the send request without an outcome",
+                "the core node dropped the send request without reporting a result",
             )),
         });
         Ok(answered.boxed())
@@ -156,7 +156,7 @@ impl RequestHandler {
             let asker = checking.run(|| authorized_caller(&core, operation, &ask)).await;
             run_operation(core, operation, asker, ask.body).await
         });
-        let failed = || refusal_response(&RequestError::new(Code::Internal, "the request failed on the core"));
+        let failed = || refusal_response(&RequestError::new(Code::Internal, "the request failed on the core node"));
         answered.map(move |answered| answered.unwrap_or_else(|_| failed())).boxed()
     }
 
@@ -239,9 +239,8 @@ impl RequestHandler {
             };
             (answers, room)
         });
-        let failed = || {
-            (vec![refusal_response(&RequestError::new(Code::Internal, "the subscription failed on the core"))], None)
-        };
+        let failed =
+            || (vec![refusal_response(&RequestError::new(Code::Internal, "the core node failed to subscribe"))], None);
         Ok(announcing.map(move |answered| answered.unwrap_or_else(|_| failed())).boxed())
     }
 }

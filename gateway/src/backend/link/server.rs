@@ -267,7 +267,7 @@ impl GatewayRegistration {
         if served.is_leaving.load(Ordering::SeqCst) {
             followed.ask_to_switch_core();
         }
-        tracing::info!(link, "a gateway connected to this core");
+        tracing::info!(link, "a gateway connected to this core node");
         GatewayRegistration { served, link, followed }
     }
 }

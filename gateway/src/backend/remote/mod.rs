@@ -235,7 +235,7 @@ async fn follow<G: GatewayHandle>(cores: Arc<RemoteCore<G>>, gateway: Weak<G>) {
                 }
                 tokio::spawn(watches::renew_watches(here, link.clone()));
                 let over = link.receive_live_updates(live, &gateway, &mut watermarks).await;
-                tracing::warn!(%core, ?over, "lost the link to a core; trying the next one");
+                tracing::warn!(%core, ?over, "lost the link to a core node; trying the next one");
                 cores.record_core_connection_failure(core, &format!("{over:?}"));
                 if over == StreamEnd::Leaves {
                     (failed, left) = (0, Some(link));
@@ -246,7 +246,7 @@ async fn follow<G: GatewayHandle>(cores: Arc<RemoteCore<G>>, gateway: Weak<G>) {
                 }
             }
             Err(why) => {
-                tracing::debug!(%core, why, "cannot connect to a core");
+                tracing::debug!(%core, why, "cannot connect to a core node");
                 cores.record_core_connection_failure(core, &why);
                 failed += 1;
             }

@@ -19,8 +19,8 @@ impl Sources {
         let mut warnings = Vec::new();
         if !links.is_empty() {
             warnings.push(format!(
-                "ignoring the environment variables {}, which describe a Kubernetes Service and are not keys; \
-                 enableServiceLinks: false in the pod's spec removes them",
+                "ignoring the environment variables {}, which describe a Kubernetes Service and are not \
+                 configuration keys; enableServiceLinks: false in the pod's spec removes them",
                 links.join(", ")
             ));
         }

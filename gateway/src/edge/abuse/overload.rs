@@ -60,7 +60,7 @@ impl LoadShedder {
         let latency = (!is_busy).then(|| now.saturating_duration_since(began));
         if self.detector.try_lock().is_some_and(|mut detector| detector.observe(outcomes.len(), latency, now)) {
             tracing::warn!(
-                "overloaded: typing, presence and history give way to sends: these requests are dropped or delayed"
+                "overloaded: dropping or delaying typing, presence and history requests to prioritize message sends"
             );
         }
     }

@@ -133,7 +133,7 @@ pub(super) fn put_member_group_data(out: &mut impl Sink, data: &InGroup) {
 pub(super) fn read_member_group_data(f: &mut Fields<'_>) -> Result<InGroup, Malformed> {
     let (wrote_at, nickname, confirmed) = (TimeMs(f.u64()?), f.text()?, SeqId(f.u64()?));
     let data = InGroup { wrote_at, nickname, confirmed, name_at_leave: None };
-    if data == InGroup::default() { f.expected("non-empty group data of a member") } else { Ok(data) }
+    if data == InGroup::default() { f.expected("non-empty group data for the member") } else { Ok(data) }
 }
 
 /// Encodes the body of a membership record.

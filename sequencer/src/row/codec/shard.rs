@@ -182,7 +182,7 @@ impl StateRow for OwnRow {
     fn read_version_2_fields(&mut self, f: &mut Fields<'_>) -> Result<(), Malformed> {
         self.erasures = match Erasures::of(f.list(24, read_erasure)?) {
             Some(erasures) => erasures,
-            None => return f.expected("erasures in ascending order"),
+            None => return f.expected("a list of erasures in ascending order"),
         };
         self.trimmed = Trimmed { day: f.u64()?, on_day: f.counter()?, ever: f.counter()? };
         let mut spans = f.list(41, read_merged_span_with_drops)?;

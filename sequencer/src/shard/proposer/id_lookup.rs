@@ -124,7 +124,7 @@ fn spawn_lookup(
             Ok(Ok(found)) => Ok(IdLookupResult { checked_upto, found: found.map(|record| result_for_retry(&record)) }),
             Ok(Err(error)) => {
                 let error = Error::from(error).of_read(shard, conversation);
-                tracing::error!(%error, "cannot look up an old message id");
+                tracing::error!(%error, "cannot search the segments for an old message id to detect a duplicate");
                 Err(if error.is_damage() { ProposalError::Damaged } else { ProposalError::QueueFull })
             }
             Err(_) => Err(ProposalError::NotLeading),

@@ -274,7 +274,10 @@ impl Sealing {
     /// Human-readable descriptions of sealing and merge failures.
     pub(crate) fn failure_messages(&self) -> Vec<String> {
         let progress = self.progress.lock();
-        let seals = progress.seals.as_ref().map(|trouble| format!("the shard cannot be sealed: {}", trouble.what));
+        let seals = progress
+            .seals
+            .as_ref()
+            .map(|trouble| format!("the shard's log cannot be sealed into a segment file: {}", trouble.what));
         let merges = progress.merges.as_ref().map(|what| format!("the shard's segments cannot be compacted: {what}"));
         seals.into_iter().chain(merges).collect()
     }

@@ -79,7 +79,7 @@ fn latest_state(disk: &Arc<dyn Disk>, shard: ShardId, sealed: &SegmentSet) -> Re
         }
     }
     if sealed.left_out_upto() > SegmentOrdinal(0) {
-        let what = "the shard's state is served as of the last seal before the first unreadable segment".to_owned();
+        let what = "the shard's state is served as of the last segment before the first unreadable one".to_owned();
         return Err(crate::Error::Rows { shard, what });
     }
     let mut rebuild = Rebuild::new(shard);

@@ -81,7 +81,8 @@ async fn back_off(shard: &Shard, sealing: &Sealing, error: &Error) {
             shard = id,
             %error,
             ?rest,
-            "the shard cannot be sealed; it keeps serving until it reaches the limit on unsealed data"
+            "the shard's log cannot be sealed into a segment file; the shard keeps serving until it reaches the \
+             limit on unsealed data"
         );
     } else {
         tracing::warn!(shard = id, %error, ?rest, "cannot write a segment; will retry");

@@ -100,7 +100,10 @@ impl ShardState {
         let body = edit.what.encode();
         let asked = Send::hash_of(RecordKind::GROUP_EDITED, &body);
         let stored = self.append_generated_record(key, RecordKind::GROUP_EDITED, asked, body, offset, out);
-        self.conversations.get_mut(&edit.group).expect("a record was just appended").set_lifetime(ms);
+        self.conversations
+            .get_mut(&edit.group)
+            .expect("the conversation exists, because a record was just appended to it")
+            .set_lifetime(ms);
         Ok(Outcome::Sent(stored))
     }
 }

@@ -285,18 +285,18 @@ fn check_dedup_window(row: &ShardRow) -> std::result::Result<(), &'static str> {
         one.number.checked_add(1) == Some(next.number) && one.after < next.after && one.ended <= next.ended
     };
     match row.window.last() {
-        None => Err("the dedup window has no generation"),
+        None => Err("the message deduplication window has no generation (a generation is the span between seals)"),
         Some(last) if last.number != row.generation => {
             Err("the dedup window's last generation is not the sealed generation: its number differs from that \
                  of the last Seal command")
         }
         Some(last) if last.number == u64::MAX => {
-            Err("the generation number is at its maximum and cannot be incremented")
+            Err("the deduplication window's generation number is at its maximum and cannot be incremented")
         }
         Some(last) if last.after >= row.applied => {
             Err("the deduplication window extends past the log entry at which this state was saved")
         }
-        Some(_) if !row.window.windows(2).all(follows) => Err("the dedup window has a gap"),
+        Some(_) if !row.window.windows(2).all(follows) => Err("the deduplication window's generations have a gap"),
         Some(_) => Ok(()),
     }
 }

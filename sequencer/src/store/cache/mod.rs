@@ -243,7 +243,7 @@ impl StateCache {
     pub fn verify(&mut self) -> Result<[u8; 32]> {
         let hash = self.hash()?;
         let Some(mut database) = self.database.take() else {
-            return Err(self.place.corruption_error("the store is closed"));
+            return Err(self.place.corruption_error("the state store is closed"));
         };
         let sound = catch_panics(|| Ok(database.check_integrity()?));
         self.database = Some(database);
@@ -303,7 +303,9 @@ impl StateCache {
         if let Some(what) = self.damage.get() {
             return Err(self.place.corruption_error(what));
         }
-        let Some(database) = &self.database else { return Err(self.place.corruption_error("the store is closed")) };
+        let Some(database) = &self.database else {
+            return Err(self.place.corruption_error("the state store is closed"));
+        };
         catch_panics(|| act(database)).map_err(|failed| self.record_failure(failed))
     }
 

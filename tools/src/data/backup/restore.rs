@@ -87,7 +87,7 @@ impl Row for RestoreSummary {
         "shards",
         "records",
         "users erased",
-        "shards cut lower",
+        "shards stopped early",
     ];
 
     fn cells(&self) -> Vec<String> {

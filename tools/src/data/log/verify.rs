@@ -280,7 +280,7 @@ fn compare_state_with_segments(set: &SegmentSet) -> Result<u64, Failure> {
         Some((sealed, known)) => {
             let (id, last) = (sealed.conversation, sealed.last);
             Err(anyhow::anyhow!(
-                "conversation {id} ends at {last} in the segments, but at {known:?} in the state rebuilt \
+                "conversation {id} ends at seq {last} in the segments, but at {known:?} in the state rebuilt \
                      from them"
             )
             .into())

@@ -159,7 +159,7 @@ fn measure_many_users(
     target: &Target,
     cluster: &LocalCluster,
 ) -> Result<(AttachCost, AttachCost, Option<f64>), Failure> {
-    eprintln!("bench: {} users with one conversation", args.users);
+    eprintln!("bench: measuring {} users with one conversation each", args.users);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let group = runtime.block_on(Group::create(target, args.users as usize))?;
     let mut crowd = Crowd::start(&group.plan(vec![cluster.gateways[0].listen]), 1)?;

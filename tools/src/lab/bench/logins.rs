@@ -180,7 +180,7 @@ fn build_report(args: &Args, answers: &LoginOutcomes, beside: SideLoadReport) ->
         busy: answers.busy,
         others: answers.others,
         gates: vec![Gate::at_most(
-            "p99 of messages beside the logins over without",
+            "ratio of message p99 with logins to p99 without",
             beside.ratio,
             TARGET_MESSAGE_P99_RATIO,
         )],

@@ -250,7 +250,7 @@ impl FollowerConnection {
         }
         let whole = self.heard.len() / 8 * 8;
         let counts = self.heard.drain(..whole).collect::<Vec<u8>>();
-        let count = |bytes: &[u8]| u64::from_le_bytes(bytes.try_into().expect("chunks of 8 bytes"));
+        let count = |bytes: &[u8]| u64::from_le_bytes(bytes.try_into().expect("each chunk is exactly 8 bytes"));
         self.synced += counts.chunks_exact(8).map(count).sum::<u64>();
         Ok(())
     }

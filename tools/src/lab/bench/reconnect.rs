@@ -129,7 +129,7 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     let asked = TargetArgs { settings: args.settings.clone(), ..TargetArgs::default() };
     let mut storms = ReconnectStormTotals::default();
     for storm in 1..=args.storms {
-        eprintln!("bench: storm {storm} of {}: {} members connect to a gateway", args.storms, args.members);
+        eprintln!("bench: reconnect storm {storm} of {}: {} members connect to a gateway", args.storms, args.members);
         let cluster = LocalCluster::start_with_gateways(1, 2, Config::dev().shards, &asked.arguments(&settings))?;
         storms.measure_storm(args, &Target::of_all(globals, &cluster), &cluster)?;
     }
@@ -253,7 +253,7 @@ impl Printable for Report {
         vec![
             (
                 "all caught up",
-                format!("{} members, at most {:.2} s after the kill", self.members, self.all_caught_up_s),
+                format!("{} members, at most {:.2} s after the gateway kill", self.members, self.all_caught_up_s),
             ),
             ("each", self.attach_ms.to_text()),
             ("checked", checked),

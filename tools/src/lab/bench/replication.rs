@@ -125,7 +125,7 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     let over_floor = single.send_to_receive_ms.p99 / floor_ms.p99;
     let gates = vec![
         Gate::at_least(
-            "messages a second to all nodes",
+            "messages/s replicated to all nodes",
             together.sends_per_s.min(together.deliveries_per_s),
             TARGET_MESSAGES_PER_SECOND,
         ),

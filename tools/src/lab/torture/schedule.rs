@@ -17,7 +17,7 @@ pub fn parse(text: &str, plan_options: &PlanOptions) -> anyhow::Result<Vec<Injec
     let entries = text.split([';', '\n']).map(str::trim).filter(|entry| !entry.is_empty());
     let parsed = entries.map(|text| parse_entry(text, plan_options).with_context(|| format!("--schedule {text:?}")));
     let mut plan = parsed.collect::<anyhow::Result<Vec<_>>>()?;
-    ensure!(!plan.is_empty(), "--schedule has no fault");
+    ensure!(!plan.is_empty(), "--schedule has no faults: list at least one");
     plan.sort_by_key(|injection| injection.at);
     for (at, later) in plan.iter().enumerate() {
         let collides = |earlier: &Injection| earlier.replica == later.replica && later.at < earlier.at + earlier.lasts;

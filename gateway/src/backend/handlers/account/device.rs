@@ -88,7 +88,7 @@ fn close_matching_devices(core: &LocalCore, request: &proto::CloseDevices) -> u3
     let devices = core.tails().presences().devices_of(UserId(request.user));
     let closing: Vec<Device> = devices.into_iter().filter(|device| matches_request(request, device)).collect();
     let why = match request.limit {
-        0 => RequestError::new(Code::SessionOver, "closed from another device"),
+        0 => RequestError::new(Code::SessionOver, "this connection was closed from another device"),
         most => RequestError::new(
             Code::LimitReached,
             format!("closed because another device connected and the limit is {most}"),

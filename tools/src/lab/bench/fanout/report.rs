@@ -128,7 +128,7 @@ impl Report {
                 TARGET_LATENCY_TO_BASELINE_RATIO,
             )),
             (None, Some(each)) => {
-                gates.push(Gate::at_least("deliveries/s of server CPU", each, TARGET_DELIVERIES_PER_CPU_SECOND))
+                gates.push(Gate::at_least("deliveries per server CPU second", each, TARGET_DELIVERIES_PER_CPU_SECOND))
             }
             (None, None) => {}
         }
@@ -157,7 +157,7 @@ impl Printable for Report {
             ),
             ("last member", self.last_member_ms.to_text()),
             (
-                "  of a bare loop",
+                "  baseline",
                 format!("{}; the server takes {:.2} x as long", self.floor_last_member_ms.to_text(), self.over_floor),
             ),
             ("every member", self.receive_ms.to_text()),

@@ -179,7 +179,7 @@ impl Report {
         rows.push((
             "lone send",
             format!(
-                "{:.0} µs durable = {:.2} x (round trip {:.0} µs + one sync {:.0} µs)",
+                "{:.0} µs until durable = {:.2} x (round trip {:.0} µs + one sync {:.0} µs)",
                 self.floors.lone_send_us,
                 self.floors.lone_send_ratio,
                 self.floors.loopback_us,

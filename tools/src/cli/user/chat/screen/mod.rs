@@ -174,7 +174,7 @@ impl Screen {
         let queued = self.client.store().queued(Some(conversation))?;
         let refused: Vec<_> = queued.iter().filter(|queued| queued.refusal.is_some()).map(|queued| queued.id).collect();
         if refused.is_empty() {
-            self.app.show_error("the server has refused no message in this conversation");
+            self.app.show_error("this conversation has no refused messages to retry or discard");
         }
         self.app.note_store_change();
         Ok(refused)
