@@ -132,10 +132,10 @@ pub enum Error {
         what: &'static str,
     },
     /// The requested format level is newer than this build supports.
-    #[error("level {0} is unknown to this build, which knows levels up to {newest}", newest = Level::NEWEST)]
+    #[error("format level {0} is unknown to this build, which knows levels up to {newest}", newest = Level::NEWEST)]
     UnknownLevel(Level),
     /// A state row stored in a segment file cannot be decoded.
-    #[error("shard {shard}, sealed row {key}: byte {offset}: expected {what}")]
+    #[error("shard {shard}, state row {key} in a segment: byte {offset}: expected {what}")]
     Row {
         /// The shard.
         shard: ShardId,
@@ -170,7 +170,7 @@ pub enum Error {
         what: &'static str,
     },
     /// The state rows stored in segment files cannot be read at the moment.
-    #[error("shard {shard}: sealed state cannot be read: {source}")]
+    #[error("shard {shard}: the state stored in segments cannot be read: {source}")]
     SealedState {
         /// The shard.
         shard: ShardId,

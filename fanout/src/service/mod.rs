@@ -256,7 +256,7 @@ impl Core {
 
     /// Applies the per-user rate limit to an action that writes a notification (a signal) to another user's system log.
     fn check_signal_rate(&self, from: UserId) -> Result<(), RequestError> {
-        self.check_user_rate(&self.signals, from, "too many signals")
+        self.check_user_rate(&self.signals, from, "too many requests that notify other users")
     }
 
     /// Applies the rate limit to creating a group or adding members.

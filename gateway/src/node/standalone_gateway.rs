@@ -64,7 +64,7 @@ impl GatewayNode {
         let http_server = HttpServer::open(&config, &certificates, Arc::new(status))?;
         let http_addr = http_server.addr;
         let addresses = config.gateway.cores.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        let any_core = format!("a core to answer (tried {addresses})");
+        let any_core = format!("a core node to answer (tried {addresses})");
         http_server.readiness.wait_for(&any_core);
         let failed = |why: &str| http_server.readiness.wait_for(format!("{any_core}; {why}"));
         let cores = RemoteCore::<Gateway>::find(config.gateway.cores.clone(), peer_tls, client_addr, failed).await;

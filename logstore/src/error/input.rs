@@ -62,7 +62,7 @@ pub enum InputError {
         what: &'static str,
     },
     /// A record outside the segment's range of entries.
-    #[error("conversation {conversation}, seq {seq}: entry {index} is outside the segment's range")]
+    #[error("conversation {conversation}, seq {seq}: log entry {index} is outside the segment's range")]
     OutsideRange {
         /// The conversation.
         conversation: ConversationId,

@@ -244,7 +244,7 @@ impl Journal {
     /// Saves a Raft vote, ahead of the other queued operations. `done` is called once the vote is durable.
     pub fn save_vote(&self, shard: ShardId, vote: Vote, done: Completion) {
         if vote.0.len() > Vote::BYTES_MAX {
-            let what = format!("a vote of {} bytes exceeds the limit of {}", vote.0.len(), Vote::BYTES_MAX);
+            let what = format!("a Raft vote of {} bytes exceeds the limit of {}", vote.0.len(), Vote::BYTES_MAX);
             return done(Err(std::io::Error::new(std::io::ErrorKind::InvalidInput, what)));
         }
         self.submit_urgent(shard, OperationKind::Vote(vote.clone()), done, |state| {

@@ -90,7 +90,7 @@ impl Replay {
             Some(_) => None,
         };
         let copies = known.and_then(|shard| shard.before_oldest.missing()).map(|missing| {
-            format!("shard {shard} possibly copies of entries {} to {}", missing.start(), missing.end())
+            format!("possibly copies of shard {shard} entries {} to {}", missing.start(), missing.end())
         });
         let gaps: Vec<_> = newer.into_iter().chain(copies).collect();
         (!gaps.is_empty()).then(|| gaps.join(", "))

@@ -69,7 +69,7 @@ impl Segment {
             rows += 1;
         }
         if self.info().counts.heads.unwrap_or(0) != rows {
-            return Err(self.corruption(Section::Heads, "the heads table's row count differs from the footer's"));
+            return Err(self.corruption(Section::Heads, "the number of conversation heads differs from the footer's"));
         }
         Ok(())
     }

@@ -59,7 +59,7 @@ impl LostEntries {
             tracing::info!(
                 shard = self.shard.0,
                 upto = %owed.last,
-                "this replica has recovered its lost entries and votes again"
+                "this replica has recovered its lost log entries and can vote in elections again"
             );
             *until = None;
         }

@@ -95,7 +95,8 @@ impl Mailboxes {
     }
 
     fn add(&mut self, shard: ShardId, key: &[u8], value: &[u8]) -> Result<()> {
-        let malformed = |why| Error::Rows { shard, what: format!("cannot decode an outbox or inbox: {why:?}") };
+        let malformed =
+            |why| Error::Rows { shard, what: format!("cannot decode a cross-shard outbox or inbox: {why:?}") };
         let key = Key::decode(key).map_err(malformed)?;
         match (Row::decode(&key, value).map_err(malformed)?, key) {
             (Row::Outbox(head), Key::Outbox(to)) => drop(self.outboxes.insert(to, head)),

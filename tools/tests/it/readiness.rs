@@ -28,7 +28,7 @@ fn a_process_that_stays_unready_logs_what_it_waits_for_and_readyz_says_the_same(
         let expected = format!("a majority of the cluster's nodes for shards 0, 1; {silent}");
         assert_waits_for(cluster.server(1), cluster.http(1), &expected);
     }
-    assert_waits_for(&gateway.0, &gateway.1, &format!("a core to answer (tried {core})"));
+    assert_waits_for(&gateway.0, &gateway.1, &format!("a core node to answer (tried {core})"));
     assert_waits_for(&founder.0, &founder.1, "all 3 nodes to join the new cluster");
     // The node must wait for the other nodes, instead of starting as the only Raft voter.
     assert_waits_for(&stray.0, &stray.1, "the votes of nodes 1, 2 for shard");

@@ -210,7 +210,7 @@ impl HookSender {
         let (outcome, reason, after) = match &pushed {
             Pushed::Accepted => ("accepted", "", Duration::ZERO),
             Pushed::Later { after } => ("later", "the receiver is unavailable", *after),
-            Pushed::Unregistered => ("refused", "the receiver is gone", Duration::ZERO),
+            Pushed::Unregistered => ("refused", "the endpoint no longer exists", Duration::ZERO),
             Pushed::Refused { reason } => ("refused", reason.as_str(), Duration::ZERO),
         };
         let hook = &self.name;

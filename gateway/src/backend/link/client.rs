@@ -390,7 +390,7 @@ impl CoreLink {
         match told {
             Some(Ok(told)) => Ok(told.news),
             Some(Err(status)) => Err(StreamEnd::Broken(status.message().into())),
-            None => Err(StreamEnd::Broken("the core closed the stream".into())),
+            None => Err(StreamEnd::Broken("the core node closed the stream".into())),
         }
     }
 

@@ -51,7 +51,7 @@ impl From<Unanswered> for RequestError {
             }
             Unanswered::Lost => RequestError::later(
                 Code::Timeout,
-                "lost the link to the core, so the outcome is unknown: retry with the same id",
+                "lost the link to the core node, so the outcome is unknown: retry with the same id",
                 after,
             ),
         }

@@ -203,7 +203,7 @@ impl UnaryService<proto::Greeting> for HelloMethod {
             // Reject an older gateway here, so that its clients wait instead of being told that their tokens are
             // invalid.
             return future::ready(Err(Status::failed_precondition(
-                "this core requires a newer gateway: upgrade the gateway",
+                "this core node requires a newer gateway: upgrade the gateway",
             )));
         }
         let served = &self.0.served;

@@ -129,7 +129,9 @@ impl<G: GatewayHandle> RemoteCore<G> {
         let said = |status: tonic::Status| status.message().to_string();
         let (channel, greeted) = handshake(core, self.tls.as_ref()).await.map_err(said)?;
         if greeted.history != self.history || greeted.shards != self.shards {
-            return Err("the core has a different history id: restart this gateway so that its clients resync".into());
+            return Err(
+                "the core node has a different history id: restart this gateway so that its clients resync".into()
+            );
         }
         self.keys.learn(&greeted.keys);
         let (link, live) =
@@ -139,7 +141,7 @@ impl<G: GatewayHandle> RemoteCore<G> {
 
     /// Directs requests to this core from now on.
     fn switch_to_core(&self, core: SocketAddr, node: NodeId, link: &Arc<CoreLink>) {
-        tracing::info!(%core, node = node.0, "connected to a core");
+        tracing::info!(%core, node = node.0, "connected to a core node");
         metrics::counter!("skein_cores_followed_total").increment(1);
         *self.followed.lock() = UpstreamCoreNode::Core(core, node);
         self.link.send_replace(Some(link.clone()));

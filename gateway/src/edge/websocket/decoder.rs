@@ -166,7 +166,7 @@ impl Decoder {
         let reason = match (self.encoding, kind) {
             (Encoding::Binary, Data::Binary) | (Encoding::Json, Data::Text) => return Ok(()),
             (Encoding::Binary, _) => format!("text messages need the WebSocket subprotocol {JSON_SUBPROTOCOL}"),
-            (Encoding::Json, _) => format!("the WebSocket subprotocol {JSON_SUBPROTOCOL} has only text messages"),
+            (Encoding::Json, _) => format!("the WebSocket subprotocol {JSON_SUBPROTOCOL} allows only text messages"),
         };
         Err(Violation::new(CloseCode::Unsupported, reason))
     }

@@ -316,7 +316,7 @@ fn read_append_result(fields: &mut Fields<'_>) -> Result<AppendResult, Malformed
             None => fields.expected("the conflicting log id in a rejected append's response"),
         },
         2 => Ok(Err(StreamAppendError::HigherVote(read_vote(fields)?))),
-        _ => fields.expected("an append result"),
+        _ => fields.expected("a known result of a Raft append request"),
     }
 }
 

@@ -81,7 +81,9 @@ impl PendingProposal {
     /// of the proposal and a proposal with only that command.
     pub(super) fn split_off_next_command(self) -> (PendingProposal, PendingProposal) {
         let mut work = self.into_split_reply_mode();
-        let ReplyMode::Pieces(pieces) = &work.results else { unreachable!("the proposal was just split") };
+        let ReplyMode::Pieces(pieces) = &work.results else {
+            unreachable!("the proposal was just split, so its reply is collected in pieces")
+        };
         // Move the command out and leave `Probe` as a placeholder. The placeholder is never read, because processing
         // continues after it.
         let command = std::mem::replace(&mut work.commands[work.at], Command::Probe);

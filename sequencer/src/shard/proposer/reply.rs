@@ -26,7 +26,7 @@ impl Reply {
 
     /// Answers with one result per command.
     pub(crate) fn send(mut self, results: ProposalResult) {
-        debug_assert_eq!(results.len(), self.commands, "one result per command");
+        debug_assert_eq!(results.len(), self.commands, "there must be one result per command");
         if let Some(call) = self.call.take() {
             call(results);
         }

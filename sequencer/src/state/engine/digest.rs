@@ -20,7 +20,7 @@ const ROWS_PER_BATCH: usize = 4096;
 impl ShardState {
     /// The digest of a state that is entirely in memory. It scans all rows, so it is for tests and operators.
     pub fn digest(&self) -> u128 {
-        assert!(self.is_whole, "a digest needs the whole state in memory");
+        assert!(self.is_whole, "computing a state digest requires the whole state to be in memory");
         self.digest_of_resident_state()
             .wrapping_add(digest_rows(0, self.conversations.iter()))
             .wrapping_add(digest_rows(1, self.members.iter()))

@@ -118,7 +118,7 @@ impl Rebuild {
         let wrong = |what: String| Error::Rows { shard, what };
         let Some(row) = self.shard_row.take() else { return Err(wrong("the shard's metadata row is missing".into())) };
         if row.own.shard != shard {
-            return Err(wrong(format!("the sealed rows belong to shard {}", row.own.shard)));
+            return Err(wrong(format!("the state rows in the segments belong to shard {}", row.own.shard)));
         }
         check_dedup_window(&row).map_err(|what| wrong(what.into()))?;
         for (to, head) in std::mem::take(&mut self.outboxes) {
@@ -287,8 +287,8 @@ fn check_dedup_window(row: &ShardRow) -> std::result::Result<(), &'static str> {
     match row.window.last() {
         None => Err("the message deduplication window has no generation (a generation is the span between seals)"),
         Some(last) if last.number != row.generation => {
-            Err("the dedup window's last generation is not the sealed generation: its number differs from that \
-                 of the last Seal command")
+            Err("the dedup window's last generation has a different number than the last Seal command (which \
+                 writes the log to a segment)")
         }
         Some(last) if last.number == u64::MAX => {
             Err("the deduplication window's generation number is at its maximum and cannot be incremented")

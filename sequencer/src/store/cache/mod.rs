@@ -396,7 +396,7 @@ impl StoreLocation {
         match failed {
             RedbFailure::Ours(error) => error,
             RedbFailure::Damaged(what) => self.corruption_error(&what),
-            RedbFailure::Value => self.corruption_error("a value fails its checksum"),
+            RedbFailure::Value => self.corruption_error("a stored value fails its checksum"),
             RedbFailure::Redb(redb::Error::Io(error)) if !is_corruption_error(&error) => {
                 self.io_error("read or write", error)
             }

@@ -434,11 +434,14 @@ fn inconsistent_rows_are_rejected() {
     let of_another = ShardState::from_rows(ShardId(2), rows.iter().map(|(key, value)| (key, value.as_ref().unwrap())));
     assert!(matches!(of_another, Err(Error::Rows { shard: ShardId(2), .. })));
     let newer = ShardState::from_rows(ShardId(1), [(&[9u8][..], &[3u8][..])]);
-    assert_eq!(newer.err().unwrap().to_string(), "shard 1, sealed row Shard: byte 0: expected a known row version");
+    assert_eq!(
+        newer.err().unwrap().to_string(),
+        "shard 1, state row Shard in a segment: byte 0: expected a known row version"
+    );
     let table = ShardState::from_rows(ShardId(1), [(&[99u8, 1][..], &[1u8][..])]);
     assert_eq!(
         table.err().unwrap().to_string(),
-        "shard 1, sealed row 6301: byte 0: expected a known table tag at the start of the row key"
+        "shard 1, state row 6301 in a segment: byte 0: expected a known table tag at the start of the row key"
     );
 }
 

@@ -28,7 +28,7 @@ pub fn warn_about_left_out(sets: &[Arc<SegmentSet>], selection: &Selection) -> a
         ]);
     }
     for (kind, count, consequence) in kinds.into_iter().filter(|(_, count, _)| *count > 0) {
-        eprintln!("skein: warning: JSON lines leave out {kind} ({count}): {consequence}");
+        eprintln!("skein: warning: the JSON Lines format omits {kind} ({count}): {consequence}");
     }
     Ok(())
 }

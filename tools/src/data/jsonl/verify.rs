@@ -284,7 +284,9 @@ impl Verifier {
         let ordinals = [member.read_ordinal, member.join_ordinal, member.left_ordinal];
         let within = within && ordinals.iter().all(|ordinal| *ordinal <= head.last_ordinal);
         require(within, || {
-            "one of the member's positions (delivered, read or an ordinal) is past the end of the conversation".into()
+            "one of the member's positions (delivered, read, or an ordinal, which is a message count) is past the \
+             end of the conversation"
+                .into()
         })?;
         let hidden_below = member.personal.as_ref().and_then(|personal| personal.hidden_below);
         let is_next = hidden_below.is_none_or(|ordinal| (1..=head.last_ordinal + 1).contains(&ordinal));
@@ -397,7 +399,7 @@ impl Verifier {
         let counted = ordinals.0 == current.ordinal;
         require(counted, || {
             format!(
-                "the ordinal on this line implies that {} countable messages precede it, expected {}",
+                "the ordinal (message count) on this line implies that {} countable messages precede it, expected {}",
                 ordinals.0, current.ordinal
             )
         })?;
@@ -469,7 +471,7 @@ fn check_name_length(name: &str) -> CheckResult {
 fn check_membership_intervals(member: &Member, head: &ConversationSummary) -> CheckResult {
     let intervals = &member.intervals;
     require((1..=MemberRow::INTERVALS_MAX).contains(&intervals.len()), || {
-        format!("a member must have 1 to {} intervals", MemberRow::INTERVALS_MAX)
+        format!("a member must have 1 to {} membership intervals", MemberRow::INTERVALS_MAX)
     })?;
     let mut free = 1;
     for (at, (join, end)) in intervals.iter().enumerate() {

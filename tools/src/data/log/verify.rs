@@ -151,7 +151,7 @@ impl DataDirVerifier<'_> {
         match compare_state_with_segments(set) {
             Ok(conversations) => {
                 let words = format!(
-                    "{} segments, contiguous, consistent state of {conversations} conversations",
+                    "{} segments, contiguous and consistent with the state of {conversations} conversations",
                     set.segments().len()
                 );
                 self.report_ok(VERDICT_INTACT, path, words);
@@ -274,7 +274,7 @@ fn compare_state_with_segments(set: &SegmentSet) -> Result<u64, Failure> {
         // Comparing the total message counts detects a conversation that is in the state but missing from the segments.
         None if countable != state.stored() => {
             let stored = state.stored();
-            Err(anyhow::anyhow!("the state counts {stored} messages, but the segments hold {countable}").into())
+            Err(anyhow::anyhow!("the shard state counts {stored} messages, but the segments hold {countable}").into())
         }
         None => Ok(conversations),
         Some((sealed, known)) => {

@@ -231,7 +231,7 @@ impl Printable for Report {
             ("  up to date", self.again.to_text()),
             (
                 "a crowd",
-                format!("{} users with one conversation, {DEFAULT_CONCURRENT_CONNECTS} attaches at once", self.users),
+                format!("{} users with one conversation, {DEFAULT_CONCURRENT_CONNECTS} connecting at once", self.users),
             ),
             ("  from nothing", self.crowd.to_text()),
             ("  up to date", self.crowd_again.to_text()),

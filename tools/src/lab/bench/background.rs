@@ -239,7 +239,8 @@ fn print_summary(summary: &Summary, format: Format) -> Outcome {
     let (quiet, busy, ratio) = (summary.quiet_p99_ms, summary.busy_p99_ms, summary.ratio);
     let verdict = if ratio <= TARGET_P99_RATIO { "met" } else { "missed" };
     println!(
-        "p99    median of rounds: quiet {quiet:.2} ms, busy {busy:.2} ms: {ratio:.2} (target {TARGET_P99_RATIO}: {verdict})"
+        "p99    median of rounds: quiet {quiet:.2} ms, busy {busy:.2} ms, ratio {ratio:.2} \
+         (target {TARGET_P99_RATIO}: {verdict})"
     );
     println!("checked {} lost, {} other faults at {} messages/s", summary.lost, summary.faults, summary.rate);
     Ok(())

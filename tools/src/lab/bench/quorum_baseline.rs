@@ -84,7 +84,7 @@ fn measure_echo_latency(first: SocketAddr, rate: f64, seconds: f64) -> anyhow::R
     let echoes = stream.try_clone()?;
     let hearing = std::thread::spawn(move || read_echoes(echoes, count));
     send_at_rate(stream, rate, count)?;
-    hearing.join().map_err(|_| anyhow::anyhow!("the echo reader panicked"))?
+    hearing.join().map_err(|_| anyhow::anyhow!("the thread that reads echoed messages panicked"))?
 }
 
 fn send_at_rate(mut stream: TcpStream, rate: f64, count: u64) -> io::Result<()> {

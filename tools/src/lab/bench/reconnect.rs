@@ -49,8 +49,8 @@ const SETTLE_TIME_NS: u64 = 500_000_000;
 Examples:
   skein bench reconnect --members 10000 -o json
 
-Starts a core and two standalone gateways. The exit code is 5 if a member missed a message or received it out
-of order.")]
+Starts a core node and two standalone gateways. The exit code is 5 if a member missed a message or received it
+out of order.")]
 pub struct Args {
     /// Number of clients on the gateway that is killed
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=99_999))]
@@ -193,9 +193,9 @@ impl ReconnectStormTotals {
         let (stayed, all_caught_up_s) = (stayed.report(), self.longest.as_secs_f64());
         let attaches_per_cpu_s = self.back.members as f64 / self.cpu_seconds;
         let gates = vec![
-            Gate::at_most("seconds until all are caught up", all_caught_up_s, TARGET_CATCH_UP_SECONDS),
+            Gate::at_most("seconds until all clients catch up", all_caught_up_s, TARGET_CATCH_UP_SECONDS),
             Gate::at_least("attaches/s of CPU", attaches_per_cpu_s, TARGET_RECONNECTS_PER_CPU_SECOND),
-            Gate::at_most("p99 of who stayed over before and after", stayed.ratio, TARGET_SIDE_LOAD_P99_RATIO),
+            Gate::at_most("p99 slowdown of clients that stayed connected", stayed.ratio, TARGET_SIDE_LOAD_P99_RATIO),
         ];
         Report {
             members,
@@ -257,7 +257,7 @@ impl Printable for Report {
             ),
             ("each", self.attach_ms.to_text()),
             ("checked", checked),
-            ("who stayed", self.stayed.to_text()),
+            ("still connected", self.stayed.to_text()),
             ("by storm", format!("{} x", ratios.join(", "))),
             ("syncs", disk_syncs::to_text(&self.syncs)),
         ]

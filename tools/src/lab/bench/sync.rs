@@ -198,7 +198,7 @@ fn verify_catch_up(reader: &Reader, acked: &[(u64, u64)], received: &CatchUpData
     report.wrong_records += runs.iter().filter(|run| ends_early(*run)).count() as u64;
     report.records_max = runs.values().map(|(count, _)| *count).max().unwrap_or(0);
     report.gates = vec![
-        Gate::at_most("rows out of order", report.rows_out_of_order as f64, 0.0),
+        Gate::at_most("conversation summaries out of order", report.rows_out_of_order as f64, 0.0),
         Gate::at_most("records of a conversation", report.records_max as f64, TARGET_RECORDS_PER_CONVERSATION),
     ];
     Ok(report)
@@ -216,7 +216,7 @@ impl Printable for Report {
     fn rows(&self) -> Vec<(&'static str, String)> {
         let cpu = self.cpu_ms.map_or("unknown".into(), |ms| format!("{ms:.1} ms"));
         let mut rows = vec![
-            ("away", format!("{} messages in {} conversations", self.messages, self.conversations)),
+            ("sent while away", format!("{} messages in {} conversations", self.messages, self.conversations)),
             ("caught up", format!("{:.1} ms with {} request(s), {cpu} of server CPU", self.took_ms, self.requests)),
             (
                 "told",

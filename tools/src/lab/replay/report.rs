@@ -150,7 +150,7 @@ impl Report {
         ];
         if self.connections_lost > 0 {
             let words = format!(
-                "{} connections lost, {} deliveries read from history",
+                "{} connections lost, {} missed deliveries recovered from history",
                 self.connections_lost, self.filled_from_history
             );
             rows.push(("interruptions", words));

@@ -91,7 +91,7 @@ fn close_matching_devices(core: &LocalCore, request: &proto::CloseDevices) -> u3
         0 => RequestError::new(Code::SessionOver, "this connection was closed from another device"),
         most => RequestError::new(
             Code::LimitReached,
-            format!("closed because another device connected and the limit is {most}"),
+            format!("closed because another device connected and the device limit is {most}"),
         ),
     };
     for device in &closing {

@@ -120,10 +120,10 @@ impl Report {
     /// fixed rate, and peak throughput only at the maximum rate.
     fn evaluate_targets(&self) -> Vec<Gate> {
         let mut gates =
-            vec![Gate::at_most("log bytes of a message", self.log_bytes as f64, self.log_bytes_of_two as f64)];
+            vec![Gate::at_most("log bytes per message", self.log_bytes as f64, self.log_bytes_of_two as f64)];
         match (self.rate, self.deliveries_per_server_cpu_s) {
             (Some(_), _) => gates.push(Gate::at_most(
-                "last member over the floor",
+                "p50 latency to the last member, as a multiple of the baseline",
                 self.over_floor,
                 TARGET_LATENCY_TO_BASELINE_RATIO,
             )),

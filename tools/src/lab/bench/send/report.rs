@@ -153,7 +153,7 @@ impl Report {
             (
                 "load",
                 format!(
-                    "{} connections, frames of {}, {} conversations, {rate}",
+                    "{} connections, {} messages per frame, {} conversations, {rate}",
                     self.connections, self.batch, self.conversations
                 ),
             ),
