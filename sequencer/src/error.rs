@@ -147,7 +147,7 @@ pub enum Error {
         what: &'static str,
     },
     /// State rows stored in segment files are individually readable but inconsistent with each other.
-    #[error("shard {shard}: sealed state is inconsistent: {what}")]
+    #[error("shard {shard}: the state stored in segment files is inconsistent: {what}")]
     Rows {
         /// The shard.
         shard: ShardId,

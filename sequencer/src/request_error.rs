@@ -23,14 +23,14 @@ impl From<Refusal> for RequestError {
             Refusal::NoSuchUser => (Code::NoSuchUser, "no such user"),
             Refusal::NameTaken => (Code::NameTaken, "the name is taken by another account"),
             Refusal::IdempotencyConflict => {
-                (Code::IdempotencyConflict, "a different message was already sent with this id")
+                (Code::IdempotencyConflict, "a different message was already sent with this client_msg_id")
             }
             Refusal::ClockSkew => (
                 Code::ClockSkew,
                 "the request id's timestamp is ahead of the server's clock: correct the clock and use a new id",
             ),
-            Refusal::Expired => (Code::Expired, "the id is too old to be checked for duplicates"),
-            Refusal::SessionOver => (Code::SessionOver, "the session is over: sign in again"),
+            Refusal::Expired => (Code::Expired, "the message or request id is too old to be checked for duplicates"),
+            Refusal::SessionOver => (Code::SessionOver, "the session has ended: sign in again"),
             Refusal::CursorAhead => (Code::CursorAhead, "the cursor is ahead of the newest record"),
             Refusal::NoSuchRecord => (Code::BadRange, "no such record"),
             Refusal::Importing => (Code::Importing, "the conversation is being imported"),

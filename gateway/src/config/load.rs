@@ -154,7 +154,7 @@ fn find<'a>(known: &'a Value, key: &str) -> Option<&'a Value> {
 /// Every key of a configuration with its value as text, in order.
 pub fn keys_of(config: &Config) -> Vec<(String, String)> {
     let mut keys = Vec::new();
-    flatten_keys("", &Value::serialize(config).expect("the default Config deserializes"), &mut keys);
+    flatten_keys("", &Value::serialize(config).expect("a Config is serializable"), &mut keys);
     keys.into_iter().map(|(key, value)| (key, value_to_text(&value))).collect()
 }
 

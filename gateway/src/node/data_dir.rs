@@ -331,7 +331,7 @@ fn read_identity(dir: &Path, path: &Path, file: &File) -> Result<Identity, DataD
     }
     let level = file.level.map_or(Level::FIRST, Level);
     if format.max(format_for_level(Level::FIRST)) != format_for_level(level) {
-        return Err(bad(format!("format {format} does not match level {level}")));
+        return Err(bad(format!("data directory format {format} does not match format level {level}")));
     }
     let restored_from = file.restored_from.as_deref().map(number).transpose()?.map(HistoryId);
     let key = file.key.as_deref().map(number).transpose()?;

@@ -48,7 +48,7 @@ impl Reloader {
             .iter()
             .find(|file| is_read_once(file))
         {
-            Some(pipe) => tracing::warn!("keeping {name}: {} can be read only once", pipe.display()),
+            Some(pipe) => tracing::warn!("keeping {name}: {} can be read only once (like a pipe)", pipe.display()),
             None => failures.extend(reload().err().map(|why| format!("keeping {name}: {why}"))),
         };
         part("the current certificate", &[&config.tls.cert, &config.tls.key], &|| {

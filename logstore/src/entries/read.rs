@@ -34,7 +34,7 @@ impl<R: Read> EntriesReader<R> {
         read_exactly(&mut input, &mut bytes, || bad("the file is truncated"))?;
         let mut fields = &bytes[..];
         if fields.copy_to_bytes(8)[..] != MAGIC[..] {
-            return Err(bad("not an entries file"));
+            return Err(bad("not a file of log entries (wrong magic bytes)"));
         }
         match fields.get_u32_le() {
             VERSION => {}

@@ -40,7 +40,7 @@ pub enum InputError {
         found: SeqId,
     },
     /// A record's ordinal (the conversation's running message count) is inconsistent with the previous record's.
-    #[error("conversation {conversation}, seq {seq}: {found} countable messages before it, expected {expected}")]
+    #[error("conversation {conversation}, seq {seq}: the message count before it is {found}, expected {expected}")]
     WrongOrdinal {
         /// The conversation.
         conversation: ConversationId,
@@ -89,7 +89,7 @@ pub enum InputError {
     },
     /// An item was added too late: the builder had already moved on to a later section of the segment file. The item is
     /// a record, or a row with a conversation's latest `seq_id`.
-    #[error("{0} was added after its section was closed")]
+    #[error("{0} was added after its section of the segment file was closed")]
     Late(&'static str),
     /// The caller named an earlier segment that holds a conversation, but that segment is not older than the one being
     /// built.

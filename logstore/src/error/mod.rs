@@ -67,7 +67,7 @@ pub enum Error {
     /// Part of a segment is corrupt. The rest of the file is unaffected.
     #[error(
         "corruption in {path} at offset {offset} ({section}): {what} (shard {shard}, entries after {after} \
-             up to {upto}); nothing was changed; repair: copy the segment of this identity from a peer or a \
+             up to {upto}); nothing was changed; repair: copy the same segment from a peer or a \
              backup"
     )]
     SegmentRot {
@@ -160,7 +160,7 @@ pub enum Error {
         what: String,
     },
     /// The input is not valid for a segment. At most a temporary file was written.
-    #[error("cannot seal: {0} (invalid input for a segment file)")]
+    #[error("cannot seal the log into a segment, because the input is invalid: {0}")]
     Input(#[from] InputError),
     /// The caller-provided data source failed while it was being read or written to a segment.
     #[error("{0}")]

@@ -125,7 +125,8 @@ impl FormatLevelHeaders {
             return Err(Status::failed_precondition(what));
         }
         if known < own {
-            let what = format!("the cluster is at level {own}, and the caller's build knows only level {known}");
+            let what =
+                format!("the cluster is at format level {own}, but the calling node supports only level {known}");
             return Err(Status::failed_precondition(format!("{what}: install a newer skein on that node")));
         }
         Ok(FormatLevelHeaders { level, known })
@@ -150,7 +151,7 @@ fn parse_level_header(metadata: &MetadataMap, name: &'static str) -> Result<Opti
 }
 
 fn invalid_header_status(name: &'static str) -> Status {
-    Status::invalid_argument(format!("the level header {name} is missing or not a number"))
+    Status::invalid_argument(format!("the format level header {name} is missing or not a number"))
 }
 
 #[cfg(test)]

@@ -53,7 +53,7 @@ impl Register {
             return Ok(false);
         }
         if self.is_complete() {
-            return Err(format!("the cluster is at level {}: install a newer skein on this node", self.level));
+            return Err(format!("the cluster is at format level {}: install a newer skein on this node", self.level));
         }
         self.level = known;
         Ok(true)

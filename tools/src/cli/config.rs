@@ -144,7 +144,7 @@ fn check_config(sources: &SourceArgs, globals: &Globals) -> Outcome {
     let keys = keys_of(&config).len();
     match globals.output {
         Format::Json => println!("{}", serde_json::json!({ "ok": true, "keys": keys })),
-        Format::Table | Format::Plain => println!("ok: {keys} keys, data in {}", config.data_dir.display()),
+        Format::Table | Format::Plain => println!("ok: {keys} config keys, data in {}", config.data_dir.display()),
     }
     Ok(())
 }

@@ -69,7 +69,7 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
     replay::verdict(&report)?;
     if args.exit {
         node.drain()?;
-        eprintln!("demo: verified; the node is stopped");
+        eprintln!("demo: the replayed chat was verified; the node is stopped");
         return Ok(());
     }
     eprintln!(

@@ -90,7 +90,7 @@ impl Messages {
     pub fn send(&self, sender: UserId, origin: ConnectionId, messages: Vec<Outgoing>, done: send::Done) {
         debug_assert!(
             messages.iter().all(|m| check_message(&self.core.limits, sender, m).is_none()),
-            "messages are validated before send"
+            "the caller must validate messages before calling `send`"
         );
         self.sender.send(sender, origin, messages, done);
     }
@@ -218,7 +218,7 @@ pub(super) fn check_destination_conversation(sender: UserId, conversation: Conve
         None => Some(no_such_conversation()),
         Some(ConversationName::Direct(low, high)) if sender != low && sender != high => Some(not_member()),
         Some(ConversationName::System(_)) => {
-            Some(RequestError::new(Code::NotAllowed, "messages cannot be sent to a system log"))
+            Some(RequestError::new(Code::NotAllowed, "messages cannot be sent to a system notification log"))
         }
         Some(_) => None,
     }

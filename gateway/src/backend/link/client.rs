@@ -110,7 +110,7 @@ pub(crate) async fn handshake(core: SocketAddr, tls: Option<&PeerTls>) -> Result
     };
     let greeted = with_timeout(asked).await?.into_inner();
     if greeted.leaving {
-        return Err(Status::unavailable("the core is stopping"));
+        return Err(Status::unavailable("the core node is stopping"));
     }
     let greeted = Handshake::decode(greeted).map_err(|Malformed(what)| Status::data_loss(what))?;
     Ok((channel, greeted))
@@ -362,7 +362,7 @@ impl CoreLink {
                     Ok(true) => {}
                     Ok(false) => return StreamEnd::Leaves,
                     Err(Malformed(what)) => {
-                        return StreamEnd::Broken(format!("malformed message from the core: {what}"));
+                        return StreamEnd::Broken(format!("malformed message from the core node: {what}"));
                     }
                 }
             }

@@ -275,7 +275,7 @@ impl GatewayRegistration {
 impl Drop for GatewayRegistration {
     fn drop(&mut self) {
         let GatewayRegistration { served, link, followed } = self;
-        tracing::info!(link, "a gateway disconnected from this core");
+        tracing::info!(link, "a gateway disconnected from this core node");
         // Mark the gateway as disconnected first, so that any subscription that completes from now on is undone.
         followed.mark_disconnected();
         served.links.lock().remove(link);

@@ -84,7 +84,7 @@ impl<G: GatewayHandle> RemoteCore<G> {
         let greeted = loop {
             match first_handshake(&cores, tls.as_ref()).await.inspect_err(|why| failed(why)) {
                 Ok(greeted) => break greeted,
-                Err(why) if !is_told => tracing::warn!(why, "no core is reachable yet; waiting for a core node"),
+                Err(why) if !is_told => tracing::warn!(why, "no core node is reachable yet; waiting for one"),
                 Err(_) => {}
             }
             is_told = true;
@@ -100,7 +100,7 @@ impl<G: GatewayHandle> RemoteCore<G> {
             shards: greeted.shards,
             keys: Arc::new(ClusterKeys::new(&greeted.keys)),
             link,
-            followed: Mutex::new(UpstreamCoreNode::Nobody("no core has been tried yet".into())),
+            followed: Mutex::new(UpstreamCoreNode::Nobody("no core node has been tried yet".into())),
             gateway: OnceLock::new(),
         })
     }

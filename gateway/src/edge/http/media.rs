@@ -284,7 +284,7 @@ fn expected_hash(signed: &SignedUrlParams) -> Result<[u8; 32], RequestError> {
     let digits = signed.hash.as_bytes().chunks_exact(2);
     let bytes = digits.map(|digits| std::str::from_utf8(digits).ok().and_then(|d| u8::from_str_radix(d, 16).ok()));
     for (place, byte) in hash.iter_mut().zip(bytes) {
-        *place = byte.ok_or_else(|| RequestError::new(Code::Forbidden, "the URL has no valid hash"))?;
+        *place = byte.ok_or_else(|| RequestError::new(Code::Forbidden, "the URL has no valid content hash"))?;
     }
     Ok(hash)
 }

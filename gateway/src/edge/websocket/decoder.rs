@@ -142,9 +142,7 @@ impl Decoder {
         let earlier_bytes = match (kind, self.fragmented_bytes) {
             (Data::Continue, Some(bytes)) => bytes,
             (Data::Continue, None) => {
-                return Err(protocol_violation(
-                    "a WebSocket frame continues no message: it is a continuation frame without a first fragment",
-                ));
+                return Err(protocol_violation("a WebSocket continuation frame arrived without a first fragment"));
             }
             (_, Some(_)) => return Err(protocol_violation("a WebSocket message begins inside another message")),
             (_, None) => self.check_message_type(kind).map(|()| 0)?,
@@ -269,7 +267,7 @@ mod tests {
             (vec![0x83, 0x80, 0, 0, 0, 0], CloseCode::Protocol, "opcode"),
             (vec![0x09, 0x80, 0, 0, 0, 0], CloseCode::Protocol, "control frame"),
             (encode_masked([Frame::ping(vec![0u8; 126])]), CloseCode::Protocol, "control frame"),
-            (encode_masked([fragment(Data::Continue, b"x", true)]), CloseCode::Protocol, "continues no message"),
+            (encode_masked([fragment(Data::Continue, b"x", true)]), CloseCode::Protocol, "without a first fragment"),
             (encode_masked([unfinished(), unfinished()]), CloseCode::Protocol, "inside another"),
             (encode_masked([fragment(Data::Text, b"x", true)]), CloseCode::Unsupported, JSON_SUBPROTOCOL),
             (endless, CloseCode::Size, "exceeds"),

@@ -214,7 +214,7 @@ fn read_settings_part(part: u8, f: &mut Fields<'_>, row: &mut PersonalRow) -> Re
 
 fn read_hidden_below(f: &mut Fields<'_>) -> Result<Ordinal, Malformed> {
     match f.u64()? {
-        0 => f.expected("a nonzero message ordinal in `hidden_below`"),
+        0 => f.expected("a nonzero ordinal (running message count) in `hidden_below`"),
         ordinal => Ok(Ordinal(ordinal)),
     }
 }

@@ -66,7 +66,7 @@ impl ShardState {
             (&Key::Reactors(id, seq, part), Row::Reactors(row)) => self.reactors.insert((id, seq, part), row),
             (&Key::PushTokens(place), Row::PushTokens(row)) => self.tokens.insert(place, row),
             (&Key::Media(media), Row::Media(row)) => self.media.insert(media, row),
-            (key, row) => unreachable!("a redacted row's type matches its key: {key:?}, {row:?}"),
+            (key, row) => unreachable!("a redacted row's type must match its key: {key:?}, {row:?}"),
         }
         key
     }

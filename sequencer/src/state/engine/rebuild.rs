@@ -123,7 +123,7 @@ impl Rebuild {
         check_dedup_window(&row).map_err(|what| wrong(what.into()))?;
         for (to, head) in std::mem::take(&mut self.outboxes) {
             let outbox = self.assemble_outbox(to, head).ok_or_else(|| {
-                wrong(format!("effects for shard {to} are missing from the outbox of cross-shard messages"))
+                wrong(format!("cross-shard effects addressed to shard {to} are missing from the outbox"))
             })?;
             self.state.outboxes.insert_into_base(to, outbox);
         }

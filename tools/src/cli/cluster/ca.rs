@@ -88,7 +88,7 @@ pub fn run(args: Args, printer: &mut Printer) -> Outcome {
     let files = match args.command {
         Command::Init(InitArgs { dir }) => {
             ClusterCa::create(&dir, SystemTime::now())?;
-            vec![made("certificate of the authority", dir.join("ca.pem")), made("its key", dir.join("ca.key"))]
+            vec![made("CA certificate", dir.join("ca.pem")), made("its key", dir.join("ca.key"))]
         }
         Command::Issue(args) => {
             let (lifetime, now) = (Duration::from_secs(args.days * 24 * 3600), SystemTime::now());

@@ -55,7 +55,7 @@ pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result
     printer.flush()?;
     if !obstacles.is_empty() {
         return Err(Failure::Refused(anyhow!(
-            "not upgraded to level {to}, nothing was changed: {}",
+            "not upgraded to format level {to}, nothing was changed: {}",
             obstacles.join("; ")
         )));
     }

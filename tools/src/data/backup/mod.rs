@@ -315,6 +315,6 @@ fn unrestorable_time_error(saves: &[Save], at: TimeMs) -> anyhow::Error {
     let nearest: Vec<_> = nearest.into_iter().flatten().map(|(_, words)| words).collect();
     match nearest[..] {
         [] => anyhow!("no backup has been made yet"),
-        _ => anyhow!("{} cannot be restored exactly; nearest: {}", said(at), nearest.join(", ")),
+        _ => anyhow!("{} cannot be restored exactly; nearest restore points: {}", said(at), nearest.join(", ")),
     }
 }

@@ -32,5 +32,5 @@ pub fn to_cluster_metadata(keys: &[ExportedServiceKey]) -> Result<ClusterMetadat
         ServiceKey::new(key.name.clone(), key.scopes, key.hash.0, TimeMs(key.created_ms)).to_metadata_item()
     };
     let metadata = ClusterMetadata::of(keys.iter().map(item).collect()).filter(|_| keys.len() <= ServiceKey::MAX);
-    metadata.ok_or("the service keys are too many, too long, or not in order of name")
+    metadata.ok_or("there are too many service keys, or they are too long or not sorted by name")
 }

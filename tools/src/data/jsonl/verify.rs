@@ -160,7 +160,7 @@ impl Verifier {
         }
         match line {
             Line::Export(header) if header.format != FORMAT => {
-                Err(format!("format {}: this version supports format {FORMAT}", header.format))
+                Err(format!("the export has format {}, but this version supports format {FORMAT}", header.format))
             }
             Line::Export(header) => to_cluster_metadata(&header.service_keys).map(drop).map_err(String::from),
             Line::Account(account) => self.verify_account(account),
@@ -215,7 +215,7 @@ impl Verifier {
         match (id.name(), &line.direct, &line.group) {
             (Some(ConversationName::Direct(low, high)), Some(direct), None) => {
                 require(direct.low <= 3 && direct.high <= 3, || {
-                    "the send permissions (grants) of a 1:1 must be 0 to 3".into()
+                    "the send permissions (grants) of a 1:1 conversation must be 0 to 3".into()
                 })?;
                 self.require_account(low.0)?;
                 self.require_account(high.0)?;

@@ -115,7 +115,11 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     let (crowd, crowd_again, announced_user_bytes) = measure_many_users(args, &target, &cluster)?;
     let attaches_per_cpu_s = 1e6 / (crowd.gateway_us + crowd.core_us);
     let gates = vec![
-        Gate::at_most("ms of CPU, many conversations", (first.gateway_us + first.core_us) / 1e3, TARGET_ATTACH_CPU_MS),
+        Gate::at_most(
+            "CPU ms to connect a user with many conversations",
+            (first.gateway_us + first.core_us) / 1e3,
+            TARGET_ATTACH_CPU_MS,
+        ),
         Gate::at_least("attaches/s of CPU", attaches_per_cpu_s, TARGET_ATTACHES_PER_CPU_S),
     ];
     let (conversations, users) = (args.conversations, args.users);
@@ -226,7 +230,7 @@ impl Printable for Report {
         let bytes =
             self.announced_user_bytes.map_or("unknown".into(), |bytes| format!("{bytes:.0} bytes in the core node"));
         vec![
-            ("one user", format!("{} conversations, one attach at a time", self.conversations)),
+            ("one user", format!("{} conversations, one attach (connect and catch up) at a time", self.conversations)),
             ("  from nothing", self.first.to_text()),
             ("  up to date", self.again.to_text()),
             (

@@ -242,7 +242,7 @@ fn print_summary(summary: &Summary, format: Format) -> Outcome {
         "p99    median of rounds: quiet {quiet:.2} ms, busy {busy:.2} ms, ratio {ratio:.2} \
          (target {TARGET_P99_RATIO}: {verdict})"
     );
-    println!("checked {} lost, {} other faults at {} messages/s", summary.lost, summary.faults, summary.rate);
+    println!("checked {} messages lost, {} other faults at {} messages/s", summary.lost, summary.faults, summary.rate);
     Ok(())
 }
 

@@ -193,7 +193,7 @@ impl Printable for Report {
     fn rows(&self) -> Vec<(&'static str, String)> {
         let answered = format!("{} refused as busy, {} failed", self.busy, self.others);
         vec![
-            ("logins", format!("{:.0}/s offered, {:.1}/s signed in", self.offered_per_s, self.signed_in_per_s)),
+            ("logins", format!("{:.0}/s attempted, {:.1}/s succeeded", self.offered_per_s, self.signed_in_per_s)),
             ("signed in", self.signed_in_ms.to_text()),
             ("the others", answered),
             ("messages", self.beside.to_text()),

@@ -129,7 +129,7 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
             together.sends_per_s.min(together.deliveries_per_s),
             TARGET_MESSAGES_PER_SECOND,
         ),
-        Gate::at_most("p99 of single messages over the floor", over_floor, TARGET_P99_TO_BASELINE_RATIO),
+        Gate::at_most("ratio of single-message p99 to baseline p99", over_floor, TARGET_P99_TO_BASELINE_RATIO),
         Gate::at_most("CPU cores used by an idle cluster", idle.cores, TARGET_IDLE_CPU_CORES),
     ];
     let of_alone = together.sends_per_s / alone.sends_per_s;

@@ -199,7 +199,7 @@ fn verify_catch_up(reader: &Reader, acked: &[(u64, u64)], received: &CatchUpData
     report.records_max = runs.values().map(|(count, _)| *count).max().unwrap_or(0);
     report.gates = vec![
         Gate::at_most("conversation summaries out of order", report.rows_out_of_order as f64, 0.0),
-        Gate::at_most("records of a conversation", report.records_max as f64, TARGET_RECORDS_PER_CONVERSATION),
+        Gate::at_most("most records per conversation", report.records_max as f64, TARGET_RECORDS_PER_CONVERSATION),
     ];
     Ok(report)
 }

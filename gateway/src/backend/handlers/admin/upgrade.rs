@@ -65,8 +65,8 @@ fn node_upgrade_blocker(report: &NodeReport, without: &[u64], level: Level) -> O
     let known = convert::level(report.known_level);
     (known < level).then(|| {
         format!(
-            "node {node} at {address} runs an older build that supports only level {known}: restart it with this \
-             build"
+            "node {node} at {address} runs an older build that supports only format level {known}: restart it \
+             with this build"
         )
     })
 }

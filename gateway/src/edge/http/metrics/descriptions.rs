@@ -77,7 +77,7 @@ fn describe_shard_metrics() {
     describe_counter!("skein_messages_stored_total", "Messages in this node's log, including those found at startup");
     describe_counter!(
         "skein_proposals_refused_total",
-        "Proposals refused with busy, because a queue was full or memory was exhausted"
+        "Raft proposals refused with the `busy` error, because a queue was full or memory was exhausted"
     );
     describe_counter!(
         "skein_pipelines_forgotten_total",
@@ -120,7 +120,7 @@ fn describe_storage_metrics() {
     describe_counter!(
         "skein_written_bytes_total",
         Unit::Bytes,
-        "Bytes written to data files, by part: journal, seals, merges, state store, manifests"
+        "Bytes written to data files, by part: journal, seals (new segments), merges, state store, manifests"
     );
     describe_counter!(
         "skein_sealed_raw_bytes_total",
@@ -162,7 +162,7 @@ fn describe_memory_metrics() {
         "skein_memory_seals_total",
         "Seals (moves of journal entries to a segment file) started early to stay within the memory budget"
     );
-    describe_counter!("skein_memory_refused_total", "Messages refused with busy for lack of memory");
+    describe_counter!("skein_memory_refused_total", "Messages refused with the `busy` error for lack of memory");
 }
 
 fn describe_outbound_metrics() {

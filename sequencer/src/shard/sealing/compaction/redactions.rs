@@ -108,6 +108,6 @@ fn any_applied_redaction_matches(segment: &Arc<Segment>, is: impl Fn(&Redacted, 
 fn read_redaction_notes(segment: &Arc<Segment>) -> impl Iterator<Item = Result<(Redacted, LogIndex)>> {
     drops::read_delta_rows(segment, Key::redaction_key_range()).map(|row| match row? {
         (Key::Redacted(note), Row::Redacted(index)) => Ok((*note, index)),
-        (key, row) => unreachable!("a row's type matches its key: {key:?}, {row:?}"),
+        (key, row) => unreachable!("a row's type must match its key: {key:?}, {row:?}"),
     })
 }

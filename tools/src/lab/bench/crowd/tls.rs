@@ -64,7 +64,7 @@ pub fn attach(
             }
         }
         if count == 0 {
-            bail!("the server closed a connection over TLS");
+            bail!("the server closed a TLS connection");
         }
     }
 }

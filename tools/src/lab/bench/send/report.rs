@@ -157,7 +157,7 @@ impl Report {
                     self.connections, self.batch, self.conversations
                 ),
             ),
-            ("sent", format!("{:.0} messages/s durable over {:.1} s", self.sends_per_s, self.seconds)),
+            ("sent", format!("{:.0} messages/s stored durably, over {:.1} s", self.sends_per_s, self.seconds)),
             ("received", format!("{:.0} messages/s", self.deliveries_per_s)),
             ("send -> durable", self.send_to_durable_ms.to_text()),
             ("send -> receive", self.send_to_receive_ms.to_text()),

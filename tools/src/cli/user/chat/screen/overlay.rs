@@ -130,7 +130,7 @@ fn find_conversations(entries: &[Entry], query: &str) -> Vec<Choice> {
     let user = offers_user.then(|| Choice {
         heading: format!("Chat with {query}"),
         note: String::new(),
-        detail: "Looks for a user of this name".into(),
+        detail: "Looks up the user with this name".into(),
         destination: Destination::User(query.into()),
     });
     conversations.chain(user).collect()
