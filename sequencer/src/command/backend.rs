@@ -1,4 +1,4 @@
-//! Commands of the backend API: service keys, and broadcasts (system messages to every user).
+//! Commands of the backend API: service keys, broadcasts (system messages to every user) and the audit log.
 //!
 //! ```text
 //!  the first shard                          every shard, at its own pace
@@ -7,9 +7,10 @@
 //!
 //! Invariant: every command here is idempotent, so a node may propose it again when its outcome is unknown.
 
+use bytes::Bytes;
 use logstore::id::{ClientMsgId, UserId};
 
-use crate::codec::layouts;
+use crate::codec::{RemainingBytes, layouts};
 
 /// A command of the backend API.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +47,14 @@ pub enum BackendStep {
         /// Whether this is the shard's last batch of users.
         is_last: bool,
     },
+    /// Appends an entry to the audit log. Applied on the shard that owns
+    /// [`AuditLog::conversation`](crate::state::AuditLog::conversation).
+    Audit {
+        /// Idempotency key.
+        request: ClientMsgId,
+        /// The encoded entry, which this crate does not interpret.
+        entry: Bytes,
+    },
 }
 
 layouts! {
@@ -54,5 +63,8 @@ layouts! {
         140 => BackendStep::AddServiceKey { name, scopes, hash };
         141 => BackendStep::BeginBroadcast { request, finished_upto, text };
         142 => BackendStep::ContinueBroadcast { broadcast, text, users, is_last };
+    }
+    since FIFTH {
+        160 => BackendStep::Audit { request, entry: RemainingBytes };
     }
 }

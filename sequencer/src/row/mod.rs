@@ -4,6 +4,7 @@
 //! carry rows and the state changes them. The public types are exported from [`crate::state`].
 
 mod account;
+mod audit;
 mod backend;
 mod bot;
 pub(crate) mod codec;
@@ -20,6 +21,7 @@ mod weigh;
 
 pub use account::person::{AccountStatus, Contact, Person, Profile};
 pub use account::{NameRow, PhcMark, SessionRow, UserRow};
+pub use audit::AuditLog;
 pub use backend::{Broadcast, BroadcastPosition, SYSTEM_SIGNAL_NAME, SYSTEM_USER, ServiceKey};
 pub use bot::{Bot, BotKey, Bots};
 pub use contact::{Peer, RelationRow};

@@ -37,6 +37,7 @@ impl ShardState {
                 let recipients = self.advance_broadcast(broadcast, users, is_last)?;
                 self.deliver_broadcast(&recipients, text.into(), out);
             }
+            BackendStep::Audit { request, entry } => return self.append_audit_entry(request, entry, out),
         }
         Ok(Outcome::Done)
     }

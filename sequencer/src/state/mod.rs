@@ -20,6 +20,7 @@
 //! however often they were restarted. A refused command changes nothing.
 
 mod account;
+mod audit;
 mod backend;
 mod bot;
 mod contact;
@@ -49,7 +50,7 @@ pub use crate::row::AccountStatus as Standing;
 pub use crate::row::ClusterMetadata as Facts;
 pub(crate) use crate::row::MessageKey;
 pub use crate::row::{
-    AccountStatus, AvatarRef, Begun, Bot, BotKey, Bots, Broadcast, BroadcastPosition, Changed, ChangesRow,
+    AccountStatus, AuditLog, AvatarRef, Begun, Bot, BotKey, Bots, Broadcast, BroadcastPosition, Changed, ChangesRow,
     ClusterMetadata, Contact, ConversationRow, DirectRow, EditBody, EndedGeneration, ErasedRow, Erasure, Erasures,
     Figures, Floor, Follower, Followers, Friendship, GroupRow, GroupSettings, Importing, InGroup, InboxRow, Interval,
     JoinLink, Key, Layout, MEMBERS_MAX, MediaRow, MemberRow, MembershipBody, MergedSpan, NameRow, News, OutboxHead,

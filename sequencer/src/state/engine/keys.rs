@@ -7,7 +7,7 @@
 use logstore::id::{ConversationId, ConversationName, SeqId, UserId};
 
 use super::member_index::direct_conversation_users;
-use crate::row::{Key, PushTokensRow, Reactor, ReactorsRow};
+use crate::row::{AuditLog, Key, PushTokensRow, Reactor, ReactorsRow};
 use crate::state::claimed;
 use crate::{BackendStep, Command, Effect, Follow, Import, MediaStep, People, Redaction};
 
@@ -93,11 +93,13 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
         }
         Command::Redact(step) => keys_of_redaction(step, touch),
         Command::Bot(step) => keys_of_user(step.home(), &[], touch),
-        Command::Backend(step) => {
-            if let BackendStep::ContinueBroadcast { users, .. } = &**step {
+        Command::Backend(step) => match &**step {
+            BackendStep::ContinueBroadcast { users, .. } => {
                 users.iter().for_each(|user| keys_of_user(*user, &[], touch));
             }
-        }
+            BackendStep::Audit { .. } => touch(Key::Conversation(AuditLog::conversation())),
+            BackendStep::AddServiceKey { .. } | BackendStep::BeginBroadcast { .. } => {}
+        },
         Command::Follow(Follow::Woken(woken)) => {
             woken.iter().for_each(|one| touch(Key::Member(one.conversation, one.user)));
         }

@@ -1,0 +1,27 @@
+//! The location and retention of the audit log, which records administrative actions.
+//!
+//! The audit log is the system log of [`SYSTEM_USER`], an id that no account has. It is therefore replicated, sealed,
+//! backed up and trimmed like any conversation. It has no members.
+
+use logstore::id::ConversationId;
+
+use crate::row::SYSTEM_USER;
+
+/// The location and retention of the audit log.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct AuditLog;
+
+impl AuditLog {
+    /// How long an entry is kept, in days. The retention job removes older entries.
+    pub const DAYS_KEPT: u64 = 400;
+    /// How many entries are kept, whatever their age. The state machine removes older entries.
+    pub const ENTRIES_KEPT: u64 = 1_000_000;
+    /// Maximum length of an encoded entry.
+    pub const ENTRY_BYTES_MAX: usize = 4096;
+
+    /// The conversation whose records are the entries.
+    pub fn conversation() -> ConversationId {
+        ConversationId::system(SYSTEM_USER)
+    }
+}
