@@ -251,7 +251,7 @@ async fn send_join_requests(
 }
 
 /// The address at which other nodes reach this one. A wildcard listen address cannot be used.
-fn own_address(config: &Config) -> Result<String, StartError> {
+pub(super) fn own_address(config: &Config) -> Result<String, StartError> {
     let listen = config.cluster.listen;
     if config.cluster.address.is_empty() && (listen.ip().is_unspecified() || listen.port() == 0) {
         let what = format!("cluster.listen is {listen}, which other nodes cannot connect to");

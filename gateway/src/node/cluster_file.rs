@@ -138,11 +138,14 @@ impl ClusterFile {
             Some(ours) if Some(ours.key) == identity.key && self.cluster == identity.history => {
                 Ok(Peering { cluster: self.cluster, node: identity.node, nodes: self.nodes.clone(), tls: None })
             }
+            Some(_) if identity.key.is_none() => {
+                Err("`skein cluster init --keep-data` was interrupted and must be run again".into())
+            }
             _ => Err(format!("node.toml has node id {}, which is not listed in {CLUSTER_FILE}", identity.node)),
         }
     }
 
-    fn write(&self, dir: &Path) -> Result<(), DataDirError> {
+    pub(super) fn write(&self, dir: &Path) -> Result<(), DataDirError> {
         let path = dir.join(CLUSTER_FILE);
         write_synced(&path, self.to_toml(None).as_bytes()).map_err(io("write", &path))
     }

@@ -1,9 +1,9 @@
-//! `skein cluster init`: bootstraps a cluster on its first node.
+//! `skein cluster init`: bootstraps a cluster on its first node, or turns a standalone node into a cluster of one.
 
 use std::time::SystemTime;
 
 use clap::Args as ClapArgs;
-use gateway::node::found_cluster;
+use gateway::node::{convert_to_cluster, found_cluster};
 use serde::Serialize;
 
 use crate::cli::config::SourceArgs;
@@ -16,6 +16,9 @@ pub struct Args {
     /// Initial number of nodes, including this one: an odd number, usually 3
     #[arg(long, value_name = "N", default_value_t = 3)]
     nodes: u16,
+    /// Make the stopped standalone node in the data directory a cluster of one, with all its data
+    #[arg(long, conflicts_with = "nodes")]
+    keep_data: bool,
     #[command(flatten)]
     sources: SourceArgs,
 }
@@ -48,16 +51,21 @@ impl Row for ClusterRow {
 pub fn run(args: Args, printer: &mut Printer) -> Outcome {
     let config = args.sources.load()?;
     let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
-    let plan = found_cluster(&config, args.nodes, &now)?;
+    let (plan, nodes, others) = match args.keep_data {
+        true => (convert_to_cluster(&config, &now)?, 1, "each new node".to_owned()),
+        false => {
+            let others = format!("each of the {} others", args.nodes.saturating_sub(1));
+            (found_cluster(&config, args.nodes, &now)?, args.nodes, others)
+        }
+    };
     let address = plan.nodes[0].address.clone();
     eprintln!(
-        "skein: next, start this node with the same configuration (skein server), and each of the {} others with --join {address}",
-        args.nodes.saturating_sub(1)
+        "skein: next, start this node with the same configuration (skein server), and {others} with --join {address}"
     );
     printer.one(&ClusterRow {
         cluster: format!("{:032x}", plan.cluster.0),
         address,
-        nodes: args.nodes,
+        nodes,
         shards: plan.shards,
         data_dir: config.data_dir.display().to_string(),
     })

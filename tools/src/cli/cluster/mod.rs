@@ -29,8 +29,9 @@ Examples:
   skein cluster init --nodes 3 --config skein.toml
   skein server --config skein.toml                       # on this machine
   skein server --config skein.toml --join 10.0.0.1:7402  # on each other machine
+  skein cluster init --keep-data --config skein.toml     # on a stopped node that ran alone
 
-The cluster starts once all nodes have joined. See docs/operations/cluster.md for all steps, including
+The cluster starts once all nodes have joined. With --keep-data it starts at once, and nodes join it later. See docs/operations/cluster.md for all steps, including
 certificates.")]
     Init(init::Args),
     /// Show leaders, replica progress and problems

@@ -1,0 +1,5 @@
+//! A node's part in the membership changes of a running cluster.
+
+mod convert;
+
+pub use convert::convert_to_cluster;
