@@ -7,7 +7,7 @@
 //!   that user. No crash, leader change or repeated command can therefore send a user the same broadcast twice.
 
 use bytes::Bytes;
-use logstore::id::{ClientMsgId, UserId};
+use logstore::id::{ClientMsgId, ConversationId, UserId};
 
 use super::ShardState;
 use crate::command::BackendStep;
@@ -23,6 +23,11 @@ impl ShardState {
     /// The ids of the accounts whose rows are in memory, unordered.
     pub(crate) fn accounts_in_memory(&self) -> impl Iterator<Item = UserId> {
         self.users.iter().map(|(user, _)| *user)
+    }
+
+    /// The ids of the conversations whose rows are in memory, unordered.
+    pub(crate) fn conversations_in_memory(&self) -> impl Iterator<Item = ConversationId> {
+        self.conversations.iter().map(|(id, _)| *id)
     }
 
     pub(super) fn apply_backend_command(&mut self, step: BackendStep, out: &mut Applied) -> Result<Outcome, Refusal> {

@@ -6,6 +6,7 @@
 
 pub(super) mod account_scan;
 pub(super) mod expired;
+mod group_scan;
 pub(super) mod history;
 mod media;
 pub(super) mod member_scan;

@@ -305,7 +305,7 @@ fn backend_cases() -> Vec<GoldenCase> {
         (add_key, 140, le!["shop", 2u32, 3u128]),
         (begin, 141, le![104u128, 1u64, "news"]),
         (resume, 142, le![2u64, "news", 1u32, 102u64, true]),
-        (BackendStep::Audit { request: REQUEST, entry: "entry".into() }, 160, le![104u128, *b"entry"]),
+        (BackendStep::Audit { request: REQUEST, entry: "entry".into() }, 160, le![104u128, b"entry"]),
     ];
     steps.map(|(step, kind, fields)| (Command::Backend(Box::new(step)), kind, fields)).into()
 }
