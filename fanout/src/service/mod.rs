@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use logstore::id::{ClientMsgId, ConversationId, ConversationName, ShardId, UserId};
-use sequencer::state::{SYSTEM_USER, StateView};
+use sequencer::state::{AuditLog, SYSTEM_USER, StateView};
 use sequencer::{Clock, Command, Outcome, People, Sequencer, Shard, SystemClock};
 
 use crate::outbound::before_send::BeforeSend;
@@ -18,12 +18,14 @@ use crate::tail::Tails;
 use crate::{Code, Limits, RequestError};
 
 mod account;
+mod audit;
 mod backend;
 mod bot;
 mod catch_up;
 mod confirm;
 mod contact;
 mod conversation;
+mod explain;
 mod fixed_limits;
 mod group;
 mod import;
@@ -42,12 +44,14 @@ pub use crate::read::summary::ConversationSummary;
 pub use account::skeleton::confusable_skeletons as looks_of;
 pub use account::skeleton::{NameMatch, confusable_skeletons, is_same_name, name_keys};
 pub use account::{Accounts, Named, SessionGrant};
-pub use backend::{Backend, BroadcastStatus, UserPage, UserSummary, is_service_key};
+pub use audit::{Audit, StoredAuditEntry};
+pub use backend::{Backend, BroadcastStatus, GroupSummary, UserPage, UserSummary, is_service_key};
 pub use bot::{BotView, Bots, KeyGrant, is_api_key};
 pub use contact::{Card, ContactPage, ContactView, Relations, WantedContacts};
 pub use conversation::removal::{ErasureStatus, Removals, TrimDone};
 pub use conversation::retention::{RetentionPolicy, Swept};
 pub use conversation::{Conversations, Page};
+pub use explain::{ExplainedUsers, Explanation, Finding, MessageState, Recipient};
 pub use group::{ConfirmedPage, GroupInfo, Groups, MembersPage, NewLink, Unanswered};
 pub use import::check::CheckedAccount;
 pub use import::live::{Found, FoundConversation, Imports};
@@ -67,6 +71,8 @@ use rate_limit::{RATE_RETRY_AFTER, RateLimiter};
 pub struct Services {
     /// The service for account names, passwords and sessions.
     pub accounts: Accounts,
+    /// The audit log of administrative actions.
+    pub audit: Audit,
     /// Service keys, the user directory and system messages.
     pub backend: Backend,
     /// Bots and their API keys.
@@ -109,6 +115,7 @@ impl Services {
         let messages = Messages::new(Arc::clone(&core), Arc::clone(&opens), Arc::clone(&media));
         Services {
             accounts: Accounts::new(Arc::clone(&core)),
+            audit: Audit::new(Arc::clone(&core)),
             backend: Backend::start(Arc::clone(&core)),
             bots: Bots::new(Arc::clone(&core)),
             conversations: Conversations::new(Arc::clone(&core), opens),
@@ -327,9 +334,10 @@ fn check_request_id(request: ClientMsgId) -> Result<(), RequestError> {
     is_uuid_v7(request).then_some(()).ok_or_else(|| RequestError::new(Code::BadField, "request_id: not a UUIDv7"))
 }
 
-/// Parses a conversation id. A malformed id gives the error "no such conversation".
+/// Parses a conversation id. A malformed id gives the error "no such conversation". So does the id of the audit log,
+/// which must not be read, trimmed or changed as a conversation.
 fn parse_conversation_id(conversation: ConversationId) -> Result<ConversationName, RequestError> {
-    conversation.name().ok_or_else(no_such_conversation)
+    conversation.name().filter(|_| conversation != AuditLog::conversation()).ok_or_else(no_such_conversation)
 }
 
 /// The error for both a conversation that does not exist and one that the caller may not see.

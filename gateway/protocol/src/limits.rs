@@ -23,6 +23,7 @@ const PROTOCOL_LIMITS: &[Limit] = &[
     Limit::fixed("answer_seconds", ANSWER_WITHIN.as_secs() as usize, "seconds", "timeout"),
     Limit::fixed("mint_names", MINT_NAMES_MAX, "names", "too_many"),
     Limit::fixed("import_look", IMPORT_LOOKUP_MAX, "names and ids", "too_many"),
+    Limit::fixed("operator_page", OPERATOR_PAGE_MAX, "items", "the rest is on the next page"),
     Limit::fixed("exports", EXPORTS_MAX, "exports", "busy"),
     Limit::fixed("http_connections", HTTP_CONNECTIONS_MAX, "connections", "the longest-idle connection is closed"),
     Limit::fixed("http_request_bytes", HTTP_REQUEST_BYTES_MAX, "bytes", "too_long"),
@@ -56,6 +57,8 @@ pub const MINT_NAMES_MAX: usize = 1000;
 /// Maximum number of users, names and conversations in one request that checks, before an import, which of them already
 /// exist. A response frame has room for ten times as many.
 pub const IMPORT_LOOKUP_MAX: usize = 1000;
+/// Maximum number of audit entries, groups or recipients on one page. That many of the largest fit in a response frame.
+pub const OPERATOR_PAGE_MAX: usize = 250;
 /// Maximum number of open exports. Each may keep files on disk that compaction would have deleted.
 pub const EXPORTS_MAX: usize = 4;
 /// Maximum number of HTTP connections. It is higher than the limits on concurrent requests and media transfers

@@ -694,6 +694,44 @@ operations! {
         ReplayWebhook = 952, "webhook.replay", ReplayWebhook => ReplayedWebhook, Admin, Repeats,
             frame_bounds ReplayWebhook.name ReplayWebhook.position,
             handler admin::webhook::replay;
+        /// Lists the audit log of administrative actions, newest first.
+        ListAuditEntries = 960, "admin.list_audit", ListAuditEntries => AuditEntries, Admin, Reads,
+            limits operator_page,
+            frame_bounds ListAuditEntries.operations ListAuditEntries.actor,
+            handler operator::audit::list;
+        /// Reports where a message is stored, and who can see it, has received it and was notified of it.
+        ExplainMessage = 961, "admin.explain_message", ExplainMessage => MessageExplanation, Admin, Reads,
+            refuses NoSuchUser NoSuchConversation BadRange,
+            limits operator_page,
+            handler operator::explain::explain;
+        /// Does what `user.list` does, for an operator.
+        AdminListUsers = 962, "admin.list_users", ListUsers => UserList, Admin, Reads,
+            refuses TooLong,
+            limits user_query_bytes page_users,
+            handler service::user::list;
+        /// Does what `user.find` does, for an operator.
+        AdminFindUsers = 963, "admin.find_users", FindUsers => FoundUsers, Admin, Reads,
+            refuses TooMany,
+            limits find_users,
+            handler account::find;
+        /// Reports a user's account, sessions and devices.
+        InspectUser = 964, "admin.inspect_user", InspectUser => UserDetails, Admin, Reads,
+            refuses NoSuchUser,
+            frame_bounds InspectUser.name,
+            handler operator::directory::inspect_user;
+        /// Signs a user out of one session, or of all.
+        EndSessions = 965, "admin.end_sessions", EndSessions => AccountReply, Admin, Repeats,
+            refuses NoSuchUser,
+            handler operator::directory::end_sessions;
+        /// Lists all groups.
+        ListGroups = 966, "admin.list_groups", ListGroups => GroupList, Admin, Reads,
+            limits operator_page,
+            handler operator::directory::list_groups;
+        /// Does what `group.members` does, for an operator.
+        AdminListMembers = 967, "admin.list_members", ListMembers => MemberList, Admin, Reads,
+            refuses NoSuchConversation,
+            limits page_members,
+            handler group::membership::members;
     }
     pushes {
         Deliver = 200, "push.deliver", Deliver;

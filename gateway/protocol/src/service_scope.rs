@@ -1,7 +1,8 @@
 //! Service scopes: the permissions of a service key, the credential of an application's backend.
 //!
-//! Invariant: a service key can request only the operations that [`Operation::service_scope`] lists. None of them
-//! creates or reveals a service key, an administrator's token or the cluster's files.
+//! Invariant: a service key can request only the operations that [`Operation::service_scope`] and
+//! [`Operation::is_open_to_operators`] list. None of them creates or reveals a service key, an administrator's token or
+//! the cluster's files.
 
 use skein_model::{Code, RequestError};
 
@@ -24,6 +25,8 @@ pub enum ServiceScope {
     Moderation = 16,
     /// Send system messages.
     System = 32,
+    /// Use the admin page: inspect the cluster, its users and its audit log, and withdraw access.
+    Operator = 64,
 }
 
 impl ServiceScope {
@@ -35,6 +38,7 @@ impl ServiceScope {
         ServiceScope::Groups,
         ServiceScope::Moderation,
         ServiceScope::System,
+        ServiceScope::Operator,
     ];
 
     /// The scope's name.
@@ -46,6 +50,7 @@ impl ServiceScope {
             ServiceScope::Groups => "groups",
             ServiceScope::Moderation => "moderation",
             ServiceScope::System => "system",
+            ServiceScope::Operator => "operator",
         }
     }
 
@@ -103,6 +108,12 @@ impl ServiceScopes {
                 refuse(Code::ScopeMissing, &format!("needs a service key with the scope {}", scope.name()))
             }
             (None, Who::Anybody) => Ok(()),
+            (None, Who::Admin) if operation.is_open_to_operators() => match self.contains(ServiceScope::Operator) {
+                true => Ok(()),
+                false => {
+                    refuse(Code::Forbidden, "needs an administrator's token, or a service key with the scope operator")
+                }
+            },
             (None, Who::Admin) => refuse(Code::Forbidden, "needs an administrator's token, not a service key"),
             (None, _) => refuse(Code::ScopeMissing, "runs as a user: name the user in the Skein-Act-As header"),
         }
@@ -142,6 +153,23 @@ impl Operation {
             _ => return None,
         })
     }
+
+    /// Whether a service key with the scope `operator` may request this admin operation. No such operation reveals a
+    /// message's content, or gives anyone a credential.
+    pub fn is_open_to_operators(self) -> bool {
+        use Operation as Op;
+        let inspects_cluster = matches!(
+            self,
+            Op::LookAtCluster | Op::ListShards | Op::ListErasures | Op::ListWebhooks | Op::ListServiceKeys
+        );
+        let inspects_users = matches!(
+            self,
+            Op::AdminListUsers | Op::AdminFindUsers | Op::InspectUser | Op::ListGroups | Op::AdminListMembers
+        );
+        let investigates = matches!(self, Op::ListAuditEntries | Op::ExplainMessage);
+        let controls_access = matches!(self, Op::DisableAccount | Op::EndSessions | Op::RevokeServiceKey);
+        inspects_cluster || inspects_users || investigates || controls_access
+    }
 }
 
 #[cfg(test)]
@@ -149,8 +177,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_scope_opens_an_operation_that_administers_the_cluster_or_its_keys() {
-        let all = ServiceScopes::from_bits(u32::MAX);
+    fn the_operator_scope_opens_only_admin_operations_and_few_that_change_anything() {
+        let operator = ServiceScopes::from_iter([ServiceScope::Operator]);
+        let is_allowed = |operation: &Operation| operation.about().who != Who::Anybody && operator.check(*operation).is_ok();
+        let allowed: Vec<Operation> = Operation::requests().filter(is_allowed).collect();
+        assert!(allowed.iter().all(|operation| operation.about().who == Who::Admin && operation.service_scope().is_none()));
+        let writes = allowed.into_iter().filter(|operation| operation.about().effect != crate::operation::Effect::Reads);
+        let writes: Vec<&str> = writes.map(Operation::name).collect();
+        assert_eq!(writes, ["account.disable", "service_key.revoke", "admin.end_sessions"]);
+    }
+
+    #[test]
+    fn no_scope_of_a_backend_opens_an_operation_that_administers_the_cluster_or_its_keys() {
+        let all = ServiceScopes::from_bits(!(ServiceScope::Operator as u32));
         let is_allowed = |operation: &Operation| operation.about().who == Who::Admin && all.check(*operation).is_ok();
         let allowed: Vec<&str> = Operation::requests().filter(is_allowed).map(Operation::name).collect();
         assert_eq!(
@@ -171,7 +210,7 @@ mod tests {
 
     #[test]
     fn scopes_round_trip_through_names_and_bits() {
-        for bits in 1..64 {
+        for bits in 1..128 {
             let names: Vec<String> = ServiceScopes::from_bits(bits).names().map(str::to_owned).collect();
             assert_eq!(u32::from(ServiceScopes::parse(&names).unwrap().bits()), bits);
         }

@@ -54,7 +54,7 @@ pub struct Claims {
     pub name: String,
     /// The token's role.
     pub role: Role,
-    /// The token's session id, or the number of the bot's API key. 0 for a token minted by an administrator.
+    /// The token's session id, or the number of the bot's API key or the service key. 0 for a token minted by an administrator.
     pub session: u64,
     /// For a token without a session: how many times the account had been signed out of all devices when the token was
     /// issued.
@@ -117,5 +117,17 @@ pub trait Tokens: Verifier {
     /// Issues an access token with the scopes of a service key. The default implementation refuses all service keys.
     fn for_service(&self, _scopes: ServiceScopes, _lifetime_ms: u64, _now: TimeMs) -> Result<Issued, RequestError> {
         Err(RequestError::new(Code::Unauthenticated, "this node does not accept service keys"))
+    }
+
+    /// Like [`Tokens::for_service`], but the token's session is `key`, a number that identifies the service key for the
+    /// audit log. The default implementation omits the number.
+    fn for_service_key(
+        &self,
+        _key: u64,
+        scopes: ServiceScopes,
+        lifetime_ms: u64,
+        now: TimeMs,
+    ) -> Result<Issued, RequestError> {
+        self.for_service(scopes, lifetime_ms, now)
     }
 }

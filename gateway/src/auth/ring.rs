@@ -100,8 +100,14 @@ impl KeyRing {
 
     /// Issues an access token to a gateway that presented a service key with these scopes.
     pub fn issue_for_service(&self, scopes: ServiceScopes, now: TimeMs, expires: TimeMs) -> String {
+        self.issue_for_service_key(None, scopes, now, expires)
+    }
+
+    /// Like `issue_for_service`, with the number that identifies the service key as the token's session.
+    pub(super) fn issue_for_service_key(&self, key: Option<u64>, scopes: ServiceScopes, now: TimeMs, expires: TimeMs) -> String {
         let scope = Some(scopes.names().collect::<Vec<_>>().join(" "));
-        let subject = TokenSubject { sub: SERVICE_SUBJECT.into(), scope, ..TokenSubject::default() };
+        let session = key.map(|key| key.to_string());
+        let subject = TokenSubject { sub: SERVICE_SUBJECT.into(), scope, session, ..TokenSubject::default() };
         self.signer.sign(Purpose::Access, subject, now, expires)
     }
 

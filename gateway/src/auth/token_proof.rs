@@ -17,7 +17,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use logstore::id::{TimeMs, UserId};
 use ring::hmac;
 use skein_protocol::scope::Scopes;
-use skein_protocol::service_scope::{ServiceScope, ServiceScopes};
+use skein_protocol::service_scope::ServiceScopes;
 
 use super::access::{Claims, Role};
 use super::key::{KeyFile, derived_key};
@@ -33,7 +33,6 @@ pub(crate) const TOKEN_PROOF_BYTES: usize = CLAIMS_BYTES + size_of::<u128>();
 const BOT_ROLE_BIT: u8 = 128;
 /// The bit in the role byte that marks a backend. The bits below it hold the scopes of the service key.
 const SERVICE_ROLE_BIT: u8 = 64;
-const _: () = assert!(1 << ServiceScope::ALL.len() <= SERVICE_ROLE_BIT as usize);
 
 /// HMAC keys that issue and verify token proofs, one per token signing key.
 pub(super) struct ProofKeys(Vec<ProofKey>);
@@ -61,6 +60,8 @@ impl ProofKeys {
         pass.put_u8(match claims.role {
             Role::User => 0,
             Role::Admin => 1,
+            // The role byte has no room for later scopes. Such a token serves one request, so it needs no proof.
+            Role::Service(scopes) if scopes.bits() >= SERVICE_ROLE_BIT => return None,
             Role::Service(scopes) => SERVICE_ROLE_BIT | scopes.bits(),
             Role::Bot(scopes) => BOT_ROLE_BIT | scopes.bits(),
         });
@@ -83,7 +84,7 @@ impl ProofKeys {
             0 => Role::User,
             1 => Role::Admin,
             bot if bot & BOT_ROLE_BIT != 0 => Role::Bot(Scopes::from_bits(u32::from(bot & !BOT_ROLE_BIT))),
-            service @ SERVICE_ROLE_BIT.. => Role::Service(ServiceScopes::from_bits(u32::from(service))),
+            service @ SERVICE_ROLE_BIT.. => Role::Service(ServiceScopes::from_bits(u32::from(service & !SERVICE_ROLE_BIT))),
             _ => return Err(TokenError),
         };
         // The tag is compared as one integer, so timing does not reveal how much of it matched.

@@ -9,12 +9,13 @@ use fanout::tail::{Device, GatewayId, Listener, Subscription};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use logstore::id::{ConnectionId, HistoryId, ShardId, UserId};
+use sequencer::state::SYSTEM_USER;
 
 use super::caller::Caller;
 use super::core::{Answer, Core, Positions, SubscribeError};
 use super::handlers;
 use super::handles::ConnectionHandle;
-use super::local::LocalCore;
+use super::local::{LocalCore, auditor};
 use super::missed::Missed;
 use crate::wire::operation::Operation;
 
@@ -43,6 +44,9 @@ impl Core for LocalCore {
     }
 
     fn send(&self, sender: UserId, origin: ConnectionId, messages: Vec<Outgoing>, done: Done) {
+        if sender == SYSTEM_USER {
+            auditor::record_sends(self, &messages);
+        }
         self.services.messages.send(sender, origin, messages, done);
     }
 

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-/// A static file that the HTTP port serves at `/NAME`. `index.html` is also served at `/`.
+/// A static file that the HTTP port serves at `/NAME`. `index.html` is also served at `/`. Files whose names
+/// start with `admin/` are the admin page, which the admin listener serves if there is one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WebFile {

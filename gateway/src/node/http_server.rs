@@ -53,6 +53,7 @@ impl HttpServer {
             origins: AllowedOrigins::from_config(config),
             has_admin_listener: admin_addr.is_some(),
             web_client: http::web_client_routes(config),
+            admin_page: http::admin_page_routes(config),
         };
         let admin = admin_listener.map(|listener| http::serve_admin(listener, pages.clone(), stop.clone()));
         let public = http::serve(listener, tls, pages, stop.clone());

@@ -458,6 +458,7 @@ impl PreparedNode {
             deletion: config.auth.deletion,
             dev: self.identity.dev,
             exports: Arc::default(),
+            audit_samples: Default::default(),
             hooks: Hooks::start(sequencer.clone(), Arc::new(WebhookClients::open(config, clock)?)),
             about,
             level: self.level.clone(),

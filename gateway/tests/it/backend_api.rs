@@ -20,38 +20,38 @@ const ALL_SCOPES: &[&str] = &["act-as", "users", "tokens", "groups", "moderation
 
 /// An HTTP client with a bearer token.
 #[derive(Clone)]
-struct Api {
-    address: SocketAddr,
-    bearer: String,
+pub struct Api {
+    pub address: SocketAddr,
+    pub bearer: String,
     extra_headers: String,
 }
 
 impl Api {
-    fn admin(node: &Node) -> Api {
+    pub fn admin(node: &Node) -> Api {
         let bearer = AdminKey::load(&node.admin_key_file()).unwrap().token(SystemClock.now());
         Api { address: node.http_addr(), bearer, extra_headers: String::new() }
     }
 
-    fn with_bearer(&self, bearer: &str) -> Api {
+    pub fn with_bearer(&self, bearer: &str) -> Api {
         Api { bearer: bearer.into(), ..self.clone() }
     }
 
-    fn acting_as(&self, user: &str) -> Api {
+    pub fn acting_as(&self, user: &str) -> Api {
         Api { extra_headers: format!("{}Skein-Act-As: {user}\r\n", self.extra_headers), ..self.clone() }
     }
 
-    async fn create_key(&self, name: &str, scopes: &[&str]) -> Api {
+    pub async fn create_key(&self, name: &str, scopes: &[&str]) -> Api {
         let created = self.ok("service_key.create", json!({"name": name, "scopes": scopes})).await;
         self.with_bearer(&text(&created["key"]))
     }
 
     /// Creates a user and returns their id.
-    async fn create_user(&self, name: &str) -> String {
+    pub async fn create_user(&self, name: &str) -> String {
         text(&self.ok("user.create", json!({"name": name})).await["user"])
     }
 
     /// Sends a text and returns the reply, which holds either a seq_id or a refusal.
-    async fn send(&self, conversation: &Value, content: &str) -> Value {
+    pub async fn send(&self, conversation: &Value, content: &str) -> Value {
         self.ok("message.send", json!({"messages": [{"conversation": conversation, "content": content}]})).await
     }
 
@@ -81,14 +81,14 @@ impl Api {
         log["records"].as_array().unwrap().iter().filter(|record| record["sender"] == "0").count()
     }
 
-    async fn ok(&self, operation: &str, body: Value) -> Value {
+    pub async fn ok(&self, operation: &str, body: Value) -> Value {
         let (status, reply) = self.post(operation, body).await;
         assert_eq!(status, 200, "{operation}: {reply}");
         reply
     }
 
     /// Returns the refusal of a request as "STATUS NAME: MESSAGE".
-    async fn refusal(&self, operation: &str, body: Value) -> String {
+    pub async fn refusal(&self, operation: &str, body: Value) -> String {
         let (status, reply) = self.post(operation, body).await;
         assert_ne!(status, 200, "{operation}: {reply}");
         format!("{status} {}: {}", text(&reply["error"]["name"]), text(&reply["error"]["message"]))
@@ -106,7 +106,7 @@ impl Api {
     }
 }
 
-fn text(value: &Value) -> String {
+pub fn text(value: &Value) -> String {
     value.as_str().unwrap_or_else(|| panic!("not a string: {value}")).to_owned()
 }
 

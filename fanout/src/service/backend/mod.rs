@@ -1,12 +1,13 @@
 //! The services behind the backend API, through which an application's own servers use Skein.
 //!
 //! `keys` manages the credentials, `users` creates and finds accounts, `system_message` writes to one user or group,
-//! and `broadcast` writes to everyone. A backend manages groups and reads conversations through the ordinary services,
-//! as [`SYSTEM_USER`](sequencer::state::SYSTEM_USER).
+//! and `broadcast` writes to everyone. `directory` has the lookups for operators. A backend manages groups and reads
+//! conversations through the ordinary services, as [`SYSTEM_USER`](sequencer::state::SYSTEM_USER).
 //!
 //! Invariant: nothing here checks a caller's permissions. The gateway has checked the key's scopes.
 
 mod broadcast;
+mod directory;
 mod keys;
 mod system_message;
 mod users;
@@ -19,6 +20,7 @@ use super::Core;
 use crate::{Code, RequestError};
 
 pub use broadcast::BroadcastStatus;
+pub use directory::GroupSummary;
 pub use keys::is_service_key;
 pub(super) use users::{PAGE_USERS_MAX, QUERY_BYTES_MAX};
 pub use users::{UserPage, UserSummary};

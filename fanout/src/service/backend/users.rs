@@ -93,7 +93,7 @@ impl UserSummary {
     }
 }
 
-fn summarize_account(state: &StateView<'_>, user: UserId) -> Option<UserSummary> {
+pub(super) fn summarize_account(state: &StateView<'_>, user: UserId) -> Option<UserSummary> {
     let row = state.user(user).filter(|row| row.is_there())?;
     let person = row.person();
     Some(UserSummary {

@@ -28,6 +28,11 @@ impl Devices {
         let _ = self.providers.set(providers);
     }
 
+    /// Whether this node has a push provider.
+    pub(in crate::service) fn has_providers(&self) -> bool {
+        self.providers.get().is_some_and(|providers| !providers.names().is_empty())
+    }
+
     /// Registers a device's push token for the lifetime of `session` (0 means until it is removed). Replaces the
     /// device's previous token, and unregisters any other user of this token.
     pub async fn register(&self, user: UserId, session: u64, device: String, token: Token) -> Result<(), RequestError> {

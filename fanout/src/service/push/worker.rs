@@ -37,7 +37,7 @@ use crate::{Limits, RequestError};
 
 /// The name under which the push worker stores its position in the shard's log, as a log follower (a consumer of the
 /// log).
-const PUSH_FOLLOWER_NAME: &str = "push";
+pub(in crate::service) const PUSH_FOLLOWER_NAME: &str = "push";
 /// How often the push worker checks whether this node leads the shard, and stores its log position.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of push notifications per shard that are being evaluated or sent concurrently.

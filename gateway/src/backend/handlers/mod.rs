@@ -16,6 +16,7 @@ mod import;
 mod media;
 mod member;
 mod message;
+mod operator;
 mod paging;
 mod presence;
 mod push;
@@ -29,6 +30,7 @@ use logstore::id::{ConversationId, UserId};
 
 use super::caller::Caller;
 use super::local::LocalCore;
+use super::local::auditor::AuditedAction;
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto};
 
@@ -63,7 +65,11 @@ pub(crate) fn answer_now(core: &LocalCore, caller: Caller, operation: Operation,
 /// Answers a request asynchronously, waiting for I/O or replication if necessary.
 pub(crate) async fn answer(core: &LocalCore, caller: Caller, operation: Operation, body: Bytes) -> Answer {
     read_only::refuse_writes(core, operation)?;
+    let action = AuditedAction::begin(core, caller, operation, &body);
     let answer = read_only::report_not_found_as_damaged(core, dispatch(core, caller, operation, body).await);
+    if let Some(action) = action {
+        action.finish(&answer).await;
+    }
     answer.map_err(|fault| operation.told(to_draining_error_if_stopping(core, fault)))
 }
 

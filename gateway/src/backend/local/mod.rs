@@ -1,9 +1,10 @@
 //! The core role of this process: the services, shards and keys that request handlers use.
 //!
 //! `about` publishes this node's metadata, and `gateway_status` publishes the status of the gateways connected to it.
-//! `exports` holds the snapshots that are being exported.
+//! `exports` holds the snapshots that are being exported. `auditor` records administrative actions.
 
 pub mod about;
+pub(crate) mod auditor;
 pub(crate) mod exports;
 pub(crate) mod gateway_status;
 
@@ -18,6 +19,7 @@ use logstore::id::{HistoryId, TimeMs};
 use sequencer::{Clock, NodeLevel, Sequencer};
 
 use self::about::NodeInfo;
+use self::auditor::AuditSamples;
 use self::exports::Exports;
 use self::gateway_status::ConnectedGatewayStatuses;
 use super::handles::GatewayHandle;
@@ -42,6 +44,7 @@ pub(crate) struct LocalCore {
     /// Whether the data directory was created by `--dev`. Exports of the directory carry the same flag.
     pub(crate) dev: bool,
     pub(crate) exports: Arc<Exports>,
+    pub(crate) audit_samples: AuditSamples,
     pub(crate) hooks: Arc<Hooks>,
     pub(crate) about: NodeInfo,
     /// The data format version (level) stored in `node.toml`.

@@ -13,7 +13,7 @@ use super::state_machine::Timeouts;
 use crate::auth::Claims;
 use crate::edge::connection::feed::{Bounds, Feed, Interest};
 use crate::edge::connection::{Connection, SignedIn};
-use crate::edge::session::Gateway;
+use crate::edge::session::{Gateway, count_admin_refusal, is_admin_token};
 use crate::wire::body::{encode, parse};
 use crate::wire::frame::{self, FLAG_PUSH, FLAG_RESPONSE, Header};
 use crate::wire::operation::Operation;
@@ -55,7 +55,12 @@ pub(super) async fn greet(
 ) -> Result<Claims, RequestError> {
     let request: proto::Hello = parse(body)?;
     check(&request)?;
-    let (claims, is_known) = gateway.authenticate(connection, &request.token, SESSION_CHECK_TIMEOUT).await?;
+    let authenticated = gateway.authenticate(connection, &request.token, SESSION_CHECK_TIMEOUT).await;
+    let (claims, is_known) = authenticated.inspect_err(|fault| {
+        if is_admin_token(&request.token) {
+            count_admin_refusal(fault);
+        }
+    })?;
     if request.attach {
         // With `attach` set, the connection subscribes to live delivery and receives records. It therefore needs
         // permission to read history.

@@ -33,9 +33,9 @@ use super::{before_hello, hello, request};
 use crate::auth::Claims;
 use crate::edge::abuse::LargeFramePermit;
 use crate::edge::connection::{Connection, IDLE_BUFFER_BYTES_MAX};
-use crate::edge::session::Gateway;
+use crate::edge::session::{Gateway, count_admin_refusal};
 use crate::wire::frame::{self, Frame, Header};
-use crate::wire::operation::Operation;
+use crate::wire::operation::{Operation, Who};
 
 /// Time and byte limits on reading from a closing socket. Reading prevents a TCP reset from overtaking the last frames.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -376,7 +376,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
             RequestError::new(Code::UnknownOperation, format!("unknown operation {}", header.operation))
         });
         let done = known.and_then(|operation| {
-            let admitted = self.machine.admit(operation);
+            let admitted = self.machine.admit(operation).inspect_err(|fault| {
+                if operation.about().who == Who::Admin {
+                    count_admin_refusal(fault);
+                }
+            });
             let begun = admitted.and_then(|()| self.begin(operation, header, body));
             begun.map_err(|fault| operation.told(fault))
         });

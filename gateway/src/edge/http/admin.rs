@@ -6,11 +6,12 @@
 use axum::extract::{Path, Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
+use fanout::service::is_service_key;
 use fanout::{Code, RequestError};
 
 use super::api::bearer_token;
 use super::media::json_error_response;
-use crate::auth::Purpose;
+use crate::edge::session::{count_admin_refusal, is_admin_token};
 use crate::wire::operation::{Operation, Who};
 
 /// The request extension that marks a request on a listener that is not for administrators. The handler needs it for
@@ -28,7 +29,9 @@ pub(super) async fn refuse_if_moved(
     if is_moved && (is_admin_operation(&name) || is_admin_token(bearer_token(request.headers()))) {
         let message =
             "this server accepts admin operations and administrators' tokens only at its admin_listen address";
-        return json_error_response(&RequestError::new(Code::Forbidden, message));
+        let fault = RequestError::new(Code::Forbidden, message);
+        count_admin_refusal(&fault);
+        return json_error_response(&fault);
     }
     if is_moved {
         request.extensions_mut().insert(NonAdminListenerMarker);
@@ -36,13 +39,15 @@ pub(super) async fn refuse_if_moved(
     next.run(request).await
 }
 
+/// Whether a request is for an admin operation, or carries a service key or an administrator's token.
+pub(super) fn is_administrative(name: &str, request: &Request) -> bool {
+    let bearer = bearer_token(request.headers());
+    let needs_admin = Operation::from_name(name).is_some_and(|operation| operation.about().who == Who::Admin);
+    needs_admin || is_service_key(bearer) || is_admin_token(bearer)
+}
+
 /// Whether only administrators may request an operation. The operations of the backend API stay on the public listener.
 fn is_admin_operation(name: &str) -> bool {
     Operation::from_name(name)
         .is_some_and(|operation| operation.about().who == Who::Admin && operation.service_scope().is_none())
-}
-
-/// Whether a token claims to be an administrator's. A token of any other type is never verified with the admin key.
-fn is_admin_token(token: &str) -> bool {
-    jsonwebtoken::decode_header(token).is_ok_and(|header| header.typ.as_deref() == Some(Purpose::Admin.typ()))
 }

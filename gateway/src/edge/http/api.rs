@@ -23,14 +23,14 @@ use skein_protocol::limits::{HTTP_REQUEST_BYTES_MAX, HTTP_REQUEST_TIMEOUT, HTTP_
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::HttpState;
-use super::admin::NonAdminListenerMarker;
+use super::admin::{NonAdminListenerMarker, is_administrative};
 use super::forwarded::client_address;
 use super::listener::Deadline;
 use crate::backend::Answer;
 use crate::client::MessageClock;
 use crate::edge::abuse::hashes_password;
 use crate::edge::driver::SingleRequest;
-use crate::edge::session::Gateway;
+use crate::edge::session::{Gateway, count_admin_refusal};
 use crate::wire::frame::HEADER_BYTES;
 use crate::wire::json::{self, Body, Written};
 use crate::wire::operation::{Operation, Who};
@@ -67,8 +67,13 @@ impl ApiState {
 
 /// Handles one request.
 pub(super) async fn call(State(pages): State<HttpState>, Path(name): Path<String>, request: Request) -> Response {
+    let is_administrative = is_administrative(&name, &request);
     let mut response = match answer(&pages.calls, &name, request).await {
         Ok(answer) => answer.into_response(),
+        Err(fault) if is_administrative => {
+            count_admin_refusal(&fault);
+            error_response(&fault)
+        }
         Err(fault) => error_response(&fault),
     };
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));

@@ -1,5 +1,6 @@
 //! The HTTP port: health checks, metrics, status, the JSON API, the WebSocket and media transfers. It listens on
-//! loopback unless configured otherwise. An optional admin listener takes over metrics, status and admin operations.
+//! loopback unless configured otherwise. An optional admin listener takes over metrics, status, admin operations and
+//! the admin page.
 //!
 //! Invariants:
 //!
@@ -44,7 +45,7 @@ pub(crate) use origin::AllowedOrigins;
 pub(crate) use ready::{ProbeShardsFn, Readiness, ShardProbe};
 pub(crate) use status::{DURABILITY_GUARANTEE, GatewayStatus, MemoryStatus, Status, StatusPage};
 pub(crate) use unready::log_while_unready;
-pub(crate) use web::web_client_routes;
+pub(crate) use web::{admin_page_routes, web_client_routes};
 
 /// The state shared by the HTTP handlers.
 #[derive(Clone)]
@@ -60,6 +61,8 @@ pub(crate) struct HttpState {
     pub has_admin_listener: bool,
     /// The routes of the web client's files.
     pub web_client: Router,
+    /// The routes of the admin page's files.
+    pub admin_page: Router,
 }
 
 /// The query parameters of `/status`.
@@ -85,7 +88,8 @@ pub(crate) async fn serve(
     if !state.has_admin_listener {
         routes = routes.merge(monitoring_routes());
     }
-    let routes = state.web_client.clone().merge(routes.with_state::<()>(state));
+    let admin_page = if state.has_admin_listener { Router::new() } else { state.admin_page.clone() };
+    let routes = state.web_client.clone().merge(admin_page).merge(routes.with_state::<()>(state));
     server::serve_routes(listener, tls, routes, stop).await;
 }
 
@@ -93,7 +97,8 @@ pub(crate) async fn serve(
 pub(crate) async fn serve_admin(listener: TcpListener, state: HttpState, stop: CancellationToken) {
     let api = api_routes(false).route_layer(from_fn_with_state(state.origins.clone(), origin::check_origin));
     let routes = health_routes().merge(monitoring_routes()).merge(api);
-    server::serve_routes(listener, None, routes.with_state(state), stop).await;
+    let routes = state.admin_page.clone().merge(routes.with_state::<()>(state));
+    server::serve_routes(listener, None, routes, stop).await;
 }
 
 fn health_routes() -> Router<HttpState> {

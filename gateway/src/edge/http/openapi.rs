@@ -19,6 +19,7 @@ use self::schemas::{Schemas, json_content, schema_ref};
 use super::api::status_of;
 use crate::wire::operation::{About, Operation, Who};
 use crate::wire::scope::ForBots;
+use crate::wire::service_scope::ServiceScope;
 
 static OPENAPI_JSON: LazyLock<String> = LazyLock::new(|| build_document().to_string());
 
@@ -93,7 +94,7 @@ fn describe_bot_scopes(operation: Operation) -> String {
 }
 
 fn describe_service_scope(operation: Operation) -> String {
-    let scope = operation.service_scope();
+    let scope = operation.service_scope().or(operation.is_open_to_operators().then_some(ServiceScope::Operator));
     scope.map(|scope| format!(" A service key with the scope {} may call it.", scope.name())).unwrap_or_default()
 }
 

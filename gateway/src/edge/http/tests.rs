@@ -49,6 +49,7 @@ async fn start() -> Server {
         origins: AllowedOrigins::default(),
         has_admin_listener: false,
         web_client: Default::default(),
+        admin_page: Default::default(),
     };
     let task = tokio::spawn(serve(listener, None, pages, stop.clone()));
     Server { addr, readiness, stop, task }

@@ -1,4 +1,4 @@
-//! The web client's static files, at `/` and `/NAME`.
+//! The static files of the web client, at `/` and `/NAME`, and of the admin page, at `/admin` and `/admin/NAME`.
 //!
 //! Invariants:
 //!
@@ -14,24 +14,43 @@ use axum::routing::get;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::conditional::{Selection, evaluate_request};
-use crate::config::{Config, WebFile};
+use crate::config::{Config, RoleName, WebFile};
 use crate::media;
 
-/// The file that is also served at `/`.
-const INDEX_FILE: &str = "index.html";
+/// The files that have further paths, with those paths.
+const INDEX_PATHS: [(&str, &str); 3] = [("index.html", "/"), ("admin/index.html", "/admin"), ("admin/index.html", "/admin/")];
+/// The prefix of the names of the admin page's files.
+const ADMIN_PREFIX: &str = "admin/";
+/// The admin page's policy. Trusted Types without a policy make the browser refuse to parse any string as HTML.
+const ADMIN_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+    connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+    require-trusted-types-for 'script'; trusted-types 'none'";
 
 /// Builds a route for each file of the web client. There are no routes if this process does not serve the web client.
 pub(crate) fn web_client_routes(config: &Config) -> Router {
-    let mut routes = Router::new();
     if !config.serves_web_client() {
-        return routes;
+        return Router::new();
     }
     let policy = content_security_policy(media::configured_origin(&config.media).as_deref());
-    for file in config.web_files {
-        let served = ServedFile::new(*file, &policy);
+    let files = config.web_files.iter().filter(|file| !file.name.starts_with(ADMIN_PREFIX));
+    file_routes(files, &policy)
+}
+
+/// Builds a route for each file of the admin page. The page needs the HTTP API, which only the gateway role serves.
+pub(crate) fn admin_page_routes(config: &Config) -> Router {
+    if !config.has_role(RoleName::Gateway) {
+        return Router::new();
+    }
+    file_routes(config.web_files.iter().filter(|file| file.name.starts_with(ADMIN_PREFIX)), ADMIN_POLICY)
+}
+
+fn file_routes<'a>(files: impl Iterator<Item = &'a WebFile>, policy: &str) -> Router {
+    let mut routes = Router::new();
+    for file in files {
+        let served = ServedFile::new(*file, policy);
         let handler = move |method: Method, headers: HeaderMap| async move { served.respond(&method, &headers) };
-        if file.name == INDEX_FILE {
-            routes = routes.route("/", get(handler.clone()));
+        for (_, path) in INDEX_PATHS.iter().filter(|(name, _)| *name == file.name) {
+            routes = routes.route(path, get(handler.clone()));
         }
         routes = routes.route(&format!("/{}", file.name), get(handler));
     }

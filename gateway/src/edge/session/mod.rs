@@ -7,8 +7,9 @@
 //! | `catch_up` | subscribing an attached connection, and sending it what it missed |
 //! | `core_handle` | the calls that a core makes to its gateway |
 //! | `deliver`, `scheduler`, `wake` | live delivery: queueing records, ordering recipients, waking drivers |
-//! | `metrics` | the gateway's counters |
+//! | `metrics`, `admin_refusals` | the gateway's counters |
 
+mod admin_refusals;
 mod authentication;
 mod catch_up;
 mod core_handle;
@@ -19,5 +20,6 @@ mod registry;
 mod scheduler;
 mod wake;
 
+pub(crate) use admin_refusals::{count_admin_refusal, is_admin_token};
 pub(crate) use gateway::ConnectionGuard;
 pub use gateway::Gateway;

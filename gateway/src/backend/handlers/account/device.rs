@@ -30,7 +30,7 @@ pub(crate) async fn list(core: &LocalCore, caller: Caller, body: Bytes) -> Answe
     Ok(encode(&proto::DeviceList { devices, woken }))
 }
 
-fn to_push_device(PushToken { device, token, since, .. }: PushToken) -> proto::WokenDevice {
+pub(in crate::backend::handlers) fn to_push_device(PushToken { device, token, since, .. }: PushToken) -> proto::WokenDevice {
     proto::WokenDevice { name: device, provider: token.provider, since_ms: since.0 }
 }
 
@@ -44,7 +44,7 @@ fn target_user(caller: Caller, user: u64) -> Result<UserId, RequestError> {
     }
 }
 
-async fn cluster_devices(core: &LocalCore, user: UserId) -> Vec<proto::Device> {
+pub(in crate::backend::handlers) async fn cluster_devices(core: &LocalCore, user: UserId) -> Vec<proto::Device> {
     let mut devices = local_devices(core, user);
     let question = proto::ListDevices { user: user.0 };
     let others = query_peers::<proto::DeviceList>(core, Operation::ListDevices, &question).await;

@@ -7,11 +7,13 @@ use bytes::{Bytes, BytesMut};
 use fanout::{Code, RequestError};
 use logstore::id::ConnectionId;
 use sequencer::state::ServiceKey;
+use sequencer::{Level, Refusal};
 use skein_protocol::service_scope::{ServiceScope, ServiceScopes};
 
 use crate::backend::Caller;
 use crate::backend::handlers::Answer;
 use crate::backend::local::LocalCore;
+use crate::backend::local::auditor::service_key_id;
 use crate::wire::body::{encode, parse};
 use crate::wire::{convert, proto};
 
@@ -22,6 +24,9 @@ const REQUEST_TOKEN_LIFETIME_MS: u64 = 5 * 60 * 1000;
 pub(crate) async fn create(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let proto::CreateServiceKey { name, scopes } = parse(body)?;
     let scopes = ServiceScopes::parse(&scopes)?;
+    if scopes.contains(ServiceScope::Operator) && core.sequencer().level() < Level::FIFTH {
+        return Err(Refusal::NeedsUpgrade.into());
+    }
     let key = core.services().backend.create_key(&name, scopes.bits().into()).await?;
     Ok(encode(&proto::NewServiceKey { key }))
 }
@@ -52,9 +57,10 @@ pub(crate) async fn exchange(core: &LocalCore, caller: Caller, body: Bytes) -> A
         return Err(RequestError::new(Code::Forbidden, why));
     }
     let proto::ExchangeServiceKey { key, act_as } = parse(body)?;
-    let scopes = ServiceScopes::from_bits(core.services().backend.verify_key(&key).await?.scopes);
+    let key = core.services().backend.verify_key(&key).await?;
+    let scopes = ServiceScopes::from_bits(key.scopes);
     if act_as.is_empty() {
-        let issued = core.tokens().for_service(scopes, REQUEST_TOKEN_LIFETIME_MS, core.now())?;
+        let issued = core.tokens().for_service_key(service_key_id(&key), scopes, REQUEST_TOKEN_LIFETIME_MS, core.now())?;
         return Ok(encode(&convert::tokens(issued)));
     }
     if !scopes.contains(ServiceScope::ActAs) {

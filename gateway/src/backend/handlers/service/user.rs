@@ -25,7 +25,7 @@ pub(crate) async fn list(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     Ok(encode(&proto::UserList { users: page.users.into_iter().map(summary_to_proto).collect(), next_after }))
 }
 
-fn summary_to_proto(account: UserSummary) -> proto::UserSummary {
+pub(in crate::backend::handlers) fn summary_to_proto(account: UserSummary) -> proto::UserSummary {
     proto::UserSummary {
         user: account.user.0,
         name: account.name,

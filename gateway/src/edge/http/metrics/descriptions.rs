@@ -38,6 +38,15 @@ fn describe_connection_metrics() {
         "Connections closed at once because the node was full or stopping"
     );
     describe_counter!("skein_frames_rejected_total", "Frames with an invalid header. Each closed its connection");
+    describe_counter!(
+        "skein_admin_requests_refused_total",
+        "Administrative requests refused for their credential, by reason: unauthenticated, forbidden or scope_missing"
+    );
+    describe_counter!(
+        "skein_audit_entries_total",
+        "Administrative actions, by result: stored in the audit log, or only in the node's own log because of \
+             needs_upgrade, read_only or dropped"
+    );
     describe_counter!("skein_requests_refused_total", "Requests answered with an error");
     describe_counter!("skein_messages_sent_total", "Messages acknowledged as durable, including retries");
     describe_counter!("skein_deliveries_total", "Records delivered live, to connections that are not lagging");

@@ -26,6 +26,7 @@ const REQUIRED_FIELDS: &[(&str, &[&str])] = &[
     ("CursorMove", &["seq_id"]),
     ("DisableAccount", &["user"]),
     ("EditMessage", &["seq_id"]),
+    ("EndSessions", &["user"]),
     ("ExchangeServiceKey", &["key"]),
     ("ExternalLogin", &["token"]),
     ("ForwardMessages", &["seq_ids", "to_conversation"]),

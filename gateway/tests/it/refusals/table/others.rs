@@ -231,4 +231,19 @@ pub const TABLE: &[Refusals] = &[
     ),
     ("webhook.list", &[]),
     ("webhook.replay", &[("boss", r#"{"name": "nobody"}"#, Code::BadField)]),
+    ("admin.list_audit", &[("boss", r#"{"operations": ["nothing"]}"#, Code::BadField)]),
+    (
+        "admin.explain_message",
+        &[
+            ("boss", r#"{"conversation": "$group", "user": "$never"}"#, Code::NoSuchUser),
+            ("boss", r#"{"conversation": "$nowhere"}"#, Code::NoSuchConversation),
+            ("boss", r#"{"conversation": "$group", "seq_id": 99}"#, Code::BadRange),
+        ],
+    ),
+    ("admin.list_users", &[("boss", r#"{"query": "$long"}"#, Code::TooLong)]),
+    ("admin.find_users", &[("boss", r#"{"ids": $too_many_users}"#, Code::TooMany)]),
+    ("admin.inspect_user", &[("boss", r#"{}"#, Code::BadField), ("boss", r#"{"name": "nobody"}"#, Code::NoSuchUser)]),
+    ("admin.end_sessions", &[("boss", r#"{"user": "77"}"#, Code::NoSuchUser)]),
+    ("admin.list_groups", &[]),
+    ("admin.list_members", &[("boss", r#"{"conversation": "$nowhere"}"#, Code::NoSuchConversation)]),
 ];

@@ -1,0 +1,122 @@
+//! Stores and reads the entries of the audit log. It does not interpret them.
+//!
+//! Invariants:
+//!
+//! - An entry never delays its request by more than [`STORE_WAIT`]. An operator must be able to act on a cluster that
+//!   cannot commit, so such an entry waits in memory, and is proposed again until it is stored or the node stops.
+//! - At most [`PENDING_MAX`] entries wait. Every entry that is given up is counted.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use logstore::id::{ClientMsgId, SeqId, TimeMs};
+use sequencer::state::{AuditLog, SignalBody};
+use sequencer::{BackendStep, Command, Level, Outcome, Record, Shard};
+use tokio::sync::Semaphore;
+
+use super::{Core, catch_up};
+use crate::RequestError;
+
+/// How long a request waits for its entry to be stored.
+const STORE_WAIT: Duration = Duration::from_secs(1);
+/// The delay before an entry that could not be stored is proposed again.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The most entries that wait in memory to be stored.
+const PENDING_MAX: usize = 4096;
+
+/// The audit log service.
+pub struct Audit {
+    core: Arc<Core>,
+    pending: Arc<Semaphore>,
+}
+
+/// A stored entry of the audit log.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct StoredAuditEntry {
+    /// The entry's position in the audit log, from 1.
+    pub number: u64,
+    /// When the entry was stored. These times never decrease.
+    pub stored: TimeMs,
+    /// The encoded entry.
+    pub entry: Bytes,
+}
+
+impl Audit {
+    pub(super) fn new(core: Arc<Core>) -> Audit {
+        Audit { core, pending: Arc::new(Semaphore::new(PENDING_MAX)) }
+    }
+
+    /// Starts storing an entry under a unique id. The returned future waits briefly for the entry to be durable, and
+    /// may be dropped without losing the entry.
+    pub fn append(&self, request: ClientMsgId, entry: Bytes) -> impl Future<Output = ()> + use<> {
+        let (shard, is_read_only) = (Arc::clone(self.shard()), self.core.sequencer.is_read_only());
+        let place = Arc::clone(&self.pending).try_acquire_owned();
+        let storing = tokio::spawn(async move {
+            let result = match &place {
+                _ if is_read_only => "read_only",
+                Ok(_) => store(&shard, Command::Backend(Box::new(BackendStep::Audit { request, entry }))).await,
+                Err(_) => "dropped",
+            };
+            metrics::counter!("skein_audit_entries_total", "result" => result).increment(1);
+        });
+        async move { drop(tokio::time::timeout(STORE_WAIT, storing).await) }
+    }
+
+    /// Whether the cluster's format level is too low to store entries.
+    pub fn needs_upgrade(&self) -> bool {
+        self.shard().level() < Level::FIFTH
+    }
+
+    /// Waits briefly for this node to apply every stored entry. Returns whether it has.
+    pub async fn catch_up(&self) -> bool {
+        catch_up::catch_up(vec![self.shard()]).await.is_empty()
+    }
+
+    /// Reads up to `count` entries whose numbers are below `before`, newest first.
+    pub async fn entries_before(&self, before: u64, count: usize) -> Result<Vec<StoredAuditEntry>, RequestError> {
+        let (shard, log) = (self.shard(), AuditLog::conversation());
+        let kept = shard.look(|state, _| state.conversation(log).map(|row| (row.floor().before, row.last_seq))).await?;
+        let Some((oldest, newest)) = kept else { return Ok(Vec::new()) };
+        let end = before.min(newest.0 + 1);
+        let first = end.saturating_sub(count as u64).max(oldest.0).max(1);
+        if first >= end {
+            return Ok(Vec::new());
+        }
+        let records = shard.history(log, SeqId(first), SeqId(end - 1), count, usize::MAX).await?;
+        Ok(records.iter().rev().filter_map(entry_of).collect())
+    }
+
+    fn shard(&self) -> &Arc<Shard> {
+        self.core.shard_of(AuditLog::conversation())
+    }
+}
+
+/// Proposes an entry until it is stored or cannot be. Returns the label of the result in metrics.
+async fn store(shard: &Arc<Shard>, command: Command) -> &'static str {
+    // The leader may run an older release, which must not be sent a command that it cannot decode.
+    if shard.level() < Level::FIFTH {
+        catch_up::catch_up(vec![shard]).await;
+    }
+    if shard.level() < Level::FIFTH {
+        return "needs_upgrade";
+    }
+    while !shard.is_stopping() && !shard.is_stopped() {
+        match shard.execute(command.clone()).await {
+            Ok(Outcome::Refused(refusal)) => {
+                tracing::error!(?refusal, "the audit log refused an entry");
+                break;
+            }
+            Ok(_) => return "stored",
+            Err(_) => tokio::time::sleep(RETRY_DELAY).await,
+        }
+    }
+    "dropped"
+}
+
+/// Extracts the entry from a record. `None` if the record was trimmed while it was read.
+fn entry_of(record: &Record) -> Option<StoredAuditEntry> {
+    let entry = SignalBody::decode(&record.body)?.content;
+    Some(StoredAuditEntry { number: record.head.seq.0, stored: record.head.time, entry })
+}
