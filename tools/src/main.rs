@@ -69,6 +69,10 @@ enum Command {
     ServiceKey(admin::ServiceKeyArgs),
     /// Manage webhooks (requires the admin key)
     Webhook(admin::WebhookArgs),
+    /// List the audit log of administrative actions (requires the admin key)
+    Audit(admin::AuditArgs),
+    /// Show where a message is stored, who received it, and why a user did not (requires the admin key)
+    Explain(admin::ExplainArgs),
     /// Test a push notification provider
     Push(push::Args),
     /// List shards, or flush their journals to segment files (requires the admin key)
@@ -117,6 +121,8 @@ fn main() -> std::process::ExitCode {
         Command::Token(args) => admin::run_token(args, &globals),
         Command::ServiceKey(args) => admin::run_service_key(args, &globals),
         Command::Webhook(args) => admin::run_webhook(args, &globals),
+        Command::Audit(args) => admin::run_audit(args, &globals),
+        Command::Explain(args) => admin::run_explain(args, &globals),
         Command::Push(args) => push::run(args, &globals),
         Command::Shard(args) => admin::run_shard(args, &globals),
         Command::Log(args) => log::run(args, &globals),

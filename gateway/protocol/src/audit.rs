@@ -223,14 +223,16 @@ mod tests {
 
     #[test]
     fn a_key_that_is_pasted_in_place_of_its_name_is_not_recorded() {
-        let revoke = |name: &str| details_of(Operation::RevokeServiceKey, &proto::RevokeServiceKey { name: name.into() });
+        let revoke =
+            |name: &str| details_of(Operation::RevokeServiceKey, &proto::RevokeServiceKey { name: name.into() });
         assert_eq!(describe(revoke("shop").unwrap()), "name=shop");
         assert_eq!(describe(revoke("sksvc_abc").unwrap()), "name=(omitted)");
     }
 
     #[test]
     fn a_dry_run_is_not_recorded() {
-        let upgrade = |dry_run| details_of(Operation::UpgradeCluster, &proto::UpgradeCluster { without: vec![], dry_run });
+        let upgrade =
+            |dry_run| details_of(Operation::UpgradeCluster, &proto::UpgradeCluster { without: vec![], dry_run });
         assert!(upgrade(true).is_none() && upgrade(false).is_some());
     }
 }

@@ -179,10 +179,14 @@ mod tests {
     #[test]
     fn the_operator_scope_opens_only_admin_operations_and_few_that_change_anything() {
         let operator = ServiceScopes::from_iter([ServiceScope::Operator]);
-        let is_allowed = |operation: &Operation| operation.about().who != Who::Anybody && operator.check(*operation).is_ok();
+        let is_allowed =
+            |operation: &Operation| operation.about().who != Who::Anybody && operator.check(*operation).is_ok();
         let allowed: Vec<Operation> = Operation::requests().filter(is_allowed).collect();
-        assert!(allowed.iter().all(|operation| operation.about().who == Who::Admin && operation.service_scope().is_none()));
-        let writes = allowed.into_iter().filter(|operation| operation.about().effect != crate::operation::Effect::Reads);
+        assert!(
+            allowed.iter().all(|operation| operation.about().who == Who::Admin && operation.service_scope().is_none())
+        );
+        let writes =
+            allowed.into_iter().filter(|operation| operation.about().effect != crate::operation::Effect::Reads);
         let writes: Vec<&str> = writes.map(Operation::name).collect();
         assert_eq!(writes, ["account.disable", "service_key.revoke", "admin.end_sessions"]);
     }

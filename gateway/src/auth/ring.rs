@@ -104,7 +104,13 @@ impl KeyRing {
     }
 
     /// Like `issue_for_service`, with the number that identifies the service key as the token's session.
-    pub(super) fn issue_for_service_key(&self, key: Option<u64>, scopes: ServiceScopes, now: TimeMs, expires: TimeMs) -> String {
+    pub(super) fn issue_for_service_key(
+        &self,
+        key: Option<u64>,
+        scopes: ServiceScopes,
+        now: TimeMs,
+        expires: TimeMs,
+    ) -> String {
         let scope = Some(scopes.names().collect::<Vec<_>>().join(" "));
         let session = key.map(|key| key.to_string());
         let subject = TokenSubject { sub: SERVICE_SUBJECT.into(), scope, session, ..TokenSubject::default() };

@@ -84,7 +84,9 @@ impl ProofKeys {
             0 => Role::User,
             1 => Role::Admin,
             bot if bot & BOT_ROLE_BIT != 0 => Role::Bot(Scopes::from_bits(u32::from(bot & !BOT_ROLE_BIT))),
-            service @ SERVICE_ROLE_BIT.. => Role::Service(ServiceScopes::from_bits(u32::from(service & !SERVICE_ROLE_BIT))),
+            service @ SERVICE_ROLE_BIT.. => {
+                Role::Service(ServiceScopes::from_bits(u32::from(service & !SERVICE_ROLE_BIT)))
+            }
             _ => return Err(TokenError),
         };
         // The tag is compared as one integer, so timing does not reveal how much of it matched.

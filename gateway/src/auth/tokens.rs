@@ -90,7 +90,13 @@ impl Tokens for NodeTokens {
         self.for_service_key(0, scopes, lifetime_ms, now)
     }
 
-    fn for_service_key(&self, key: u64, scopes: ServiceScopes, lifetime_ms: u64, now: TimeMs) -> Result<Issued, RequestError> {
+    fn for_service_key(
+        &self,
+        key: u64,
+        scopes: ServiceScopes,
+        lifetime_ms: u64,
+        now: TimeMs,
+    ) -> Result<Issued, RequestError> {
         let access_expires = expiry_after(Duration::from_millis(lifetime_ms), now);
         let access_token = self.ring.load().issue_for_service_key(Some(key), scopes, now, access_expires);
         Ok(Issued { user: UserId(0), name: String::new(), access_token, refresh_token: String::new(), access_expires })

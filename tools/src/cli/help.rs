@@ -13,7 +13,7 @@ const COMMAND_GROUPS: [(&str, &str); 5] = [
         "register login logout whoami profiles send tail chat history conversations message media avatar group friend \
          keep expire device bot call",
     ),
-    ("Administer", "health cluster shard user token service-key conversation webhook push"),
+    ("Administer", "health cluster shard user token service-key conversation webhook push audit explain"),
     ("Data", "backup export import log"),
     ("Test", "replay bench torture"),
 ];

@@ -185,7 +185,10 @@ async fn message_facts(
         head,
         mentions: record.map(|record| Extras::of(record.head.kind, &record.body).mentions).unwrap_or_default(),
         is_group: row.group.is_some(),
-        is_large_group: row.group.as_ref().is_some_and(|group| u64::from(group.member_count) > core.limits.push_group_members),
+        is_large_group: row
+            .group
+            .as_ref()
+            .is_some_and(|group| u64::from(group.member_count) > core.limits.push_group_members),
         has_providers,
         pushed_upto: view.pushed_upto,
         now,

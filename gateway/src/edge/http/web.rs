@@ -18,7 +18,8 @@ use crate::config::{Config, RoleName, WebFile};
 use crate::media;
 
 /// The files that have further paths, with those paths.
-const INDEX_PATHS: [(&str, &str); 3] = [("index.html", "/"), ("admin/index.html", "/admin"), ("admin/index.html", "/admin/")];
+const INDEX_PATHS: [(&str, &str); 3] =
+    [("index.html", "/"), ("admin/index.html", "/admin"), ("admin/index.html", "/admin/")];
 /// The prefix of the names of the admin page's files.
 const ADMIN_PREFIX: &str = "admin/";
 /// The admin page's policy. Trusted Types without a policy make the browser refuse to parse any string as HTML.

@@ -8,14 +8,18 @@ use crate::common::exit::Outcome;
 use crate::common::output::{Globals, Printer};
 use crate::common::runtime::block_on;
 
+mod audit;
 mod conversation;
 mod erase;
+mod explain;
 mod import;
 mod service_key;
 mod shard;
 mod token;
 mod webhook;
 
+pub use audit::AuditArgs;
+pub use explain::ExplainArgs;
 pub use service_key::ServiceKeyArgs;
 pub use webhook::{ReplayFrom, WebhookArgs, piped_secret};
 
@@ -117,6 +121,16 @@ enum ShardCommand {
     #[command(after_help = "Examples:\n  skein shard seal --all --data-dir ./skein-data\n  \
         skein shard seal --shard 0 --shard 3 --admin-key admin.pem -o json")]
     Seal(shard::SealArgs),
+}
+
+/// Runs `skein audit`.
+pub fn run_audit(args: AuditArgs, globals: &Globals) -> Outcome {
+    block_on(audit::run(args, globals, &mut Printer::new(globals)))
+}
+
+/// Runs `skein explain`.
+pub fn run_explain(args: ExplainArgs, globals: &Globals) -> Outcome {
+    block_on(explain::run(args, globals, &mut Printer::new(globals)))
 }
 
 /// Runs `skein service-key`.

@@ -36,6 +36,7 @@ Scopes:
   groups      manage any group
   moderation  read any conversation and recall its messages
   system      send system messages to a user, a group or everyone
+  operator    sign in to the admin page
 
 Examples:
   KEY=$(skein service-key create shop --scope act-as,users --data-dir ./skein-data)")]

@@ -30,7 +30,9 @@ pub(crate) async fn list(core: &LocalCore, caller: Caller, body: Bytes) -> Answe
     Ok(encode(&proto::DeviceList { devices, woken }))
 }
 
-pub(in crate::backend::handlers) fn to_push_device(PushToken { device, token, since, .. }: PushToken) -> proto::WokenDevice {
+pub(in crate::backend::handlers) fn to_push_device(
+    PushToken { device, token, since, .. }: PushToken,
+) -> proto::WokenDevice {
     proto::WokenDevice { name: device, provider: token.provider, since_ms: since.0 }
 }
 

@@ -43,7 +43,8 @@ pub(crate) async fn end_sessions(core: &LocalCore, _: Caller, body: Bytes) -> An
 
 pub(crate) async fn list_groups(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let proto::ListGroups { after_conversation, limit } = parse(body)?;
-    let after = if after_conversation.is_empty() { 0 } else { convert::id16(&after_conversation, "after_conversation")? };
+    let after =
+        if after_conversation.is_empty() { 0 } else { convert::id16(&after_conversation, "after_conversation")? };
     let (groups, next) = core.services().backend.list_groups(ConversationId(after), page_limit(limit)).await?;
     Ok(encode(&proto::GroupList {
         groups: groups.into_iter().map(group_to_proto).collect(),

@@ -60,7 +60,8 @@ pub(crate) async fn exchange(core: &LocalCore, caller: Caller, body: Bytes) -> A
     let key = core.services().backend.verify_key(&key).await?;
     let scopes = ServiceScopes::from_bits(key.scopes);
     if act_as.is_empty() {
-        let issued = core.tokens().for_service_key(service_key_id(&key), scopes, REQUEST_TOKEN_LIFETIME_MS, core.now())?;
+        let issued =
+            core.tokens().for_service_key(service_key_id(&key), scopes, REQUEST_TOKEN_LIFETIME_MS, core.now())?;
         return Ok(encode(&convert::tokens(issued)));
     }
     if !scopes.contains(ServiceScope::ActAs) {
