@@ -5,5 +5,5 @@
 
 pub use skein_ids::{
     BodyHash, Bucket, ClientMsgId, ConnectionId, ConversationId, ConversationName, HistoryId, LogId, LogIndex, MediaId,
-    NodeId, Ordinal, SegmentOrdinal, SeqId, ServerMsgId, ShardId, Term, TimeMs, UserId,
+    NodeId, Ordinal, ReplicaId, SegmentOrdinal, SeqId, ServerMsgId, ShardId, Term, TimeMs, UserId,
 };

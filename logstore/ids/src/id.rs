@@ -24,10 +24,56 @@ number! {
     /// reused.
     ShardId(u16)
 }
+
+impl ShardId {
+    /// The meta shard, which holds the cluster map. It owns no buckets and issues no message ids.
+    pub const META: ShardId = ShardId(u16::MAX);
+}
+
 number! {
-    /// Identifies a node in Raft. No node has the id 0.
+    /// Identifies a node of a cluster. No node has the id 0.
     NodeId(u64)
 }
+
+/// Identifies one replica of a shard in Raft: `generation << 32 | node`.
+///
+/// A replica id names one log and is created once. A node that has lost its replica gets a new generation. The replicas
+/// that a cluster is founded with have generation 0, so their id equals their node's.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ReplicaId(pub u64);
+
+impl ReplicaId {
+    /// The id of the replica of this generation on `node`. The node id must fit in 32 bits.
+    pub const fn new(node: NodeId, generation: u32) -> ReplicaId {
+        debug_assert!(node.0 <= u32::MAX as u64);
+        ReplicaId((generation as u64) << 32 | node.0)
+    }
+
+    /// The node that holds the replica.
+    pub const fn node(self) -> NodeId {
+        NodeId(self.0 & u32::MAX as u64)
+    }
+
+    /// Distinguishes the replica from earlier replicas of the same shard on the same node.
+    pub const fn generation(self) -> u32 {
+        (self.0 >> 32) as u32
+    }
+}
+
+/// The id of the node's replica of generation 0.
+impl From<NodeId> for ReplicaId {
+    fn from(node: NodeId) -> ReplicaId {
+        ReplicaId::new(node, 0)
+    }
+}
+
+/// Writes `node.generation`.
+impl fmt::Display for ReplicaId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.node(), self.generation())
+    }
+}
+
 number! {
     /// `hash(conversation) % 65536`: the unit in which conversations are assigned to shards.
     Bucket(u16)
@@ -314,6 +360,13 @@ mod tests {
         let media = MediaId::new(Bucket(0xfffe), u64::MAX);
         assert_eq!((media.0, media.home()), (0xfffe_ffff_ffff_ffff, Bucket(0xfffe)));
         assert_eq!(MediaId::new(Bucket(0), 0), MediaId(1));
+    }
+
+    #[test]
+    fn a_replica_id_of_generation_0_equals_its_node_id() {
+        assert_eq!(ReplicaId::from(NodeId(3)).0, 3);
+        let later = ReplicaId::new(NodeId(3), 7);
+        assert_eq!((later.node(), later.generation(), later.to_string()), (NodeId(3), 7, "3.7".to_string()));
     }
 
     #[test]

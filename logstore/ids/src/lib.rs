@@ -16,6 +16,6 @@ mod kind;
 
 pub use id::{
     BodyHash, Bucket, ClientMsgId, ConnectionId, ConversationId, ConversationName, HistoryId, LogId, LogIndex, MediaId,
-    NodeId, Ordinal, SegmentOrdinal, SeqId, ServerMsgId, ShardId, Term, TimeMs, UserId,
+    NodeId, Ordinal, ReplicaId, SegmentOrdinal, SeqId, ServerMsgId, ShardId, Term, TimeMs, UserId,
 };
 pub use kind::RecordKind;

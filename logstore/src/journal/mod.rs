@@ -203,6 +203,13 @@ impl Journal {
         self.shared.state.lock().shards.get(&shard).map(state::ShardState::log).unwrap_or_default()
     }
 
+    /// The index of the newest membership entry in the shard's log. `None` if there is none, or if all were purged.
+    pub fn last_membership_index(&self, shard: ShardId) -> Option<LogIndex> {
+        let state = self.shared.state.lock();
+        let held = state.shards.get(&shard)?;
+        held.memberships.last().copied().filter(|index| held.index.range().contains(index))
+    }
+
     /// Checks whether an append of `bytes` would be accepted now. Call this before proposing the entry to Raft, never
     /// after.
     pub fn check_room(&self, bytes: usize) -> std::result::Result<(), Refused> {

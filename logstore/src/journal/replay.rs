@@ -8,7 +8,6 @@ use hashbrown::HashMap;
 use crate::Result;
 use crate::id::{LogId, LogIndex, ShardId, Term};
 
-use super::Vote;
 use super::block::BlockKind;
 use super::checkpoint::ShardCheckpoint;
 use super::frame::{BadFrame, FrameHeader, FrameKind, Frames};
@@ -17,6 +16,7 @@ use super::index::{EntryIndex, Location};
 use super::position::Position;
 use super::recovery::{SetAside, corruption};
 use super::state::ShardState;
+use super::{EntryKind, Vote};
 
 /// The default for a shard's first log index. Used for older journals, whose checkpoints do not record that index.
 const FIRST_INDEX: u64 = 1;
@@ -36,6 +36,8 @@ pub(super) struct ReplayedShard {
     /// The shard's entries that are older than the oldest remaining journal file. The `index` field covers only later
     /// entries.
     pub(super) before_oldest: EntriesBeforeOldestFile,
+    /// The indexes of the membership entries in the log.
+    memberships: BTreeSet<LogIndex>,
 }
 
 /// A block that verifies but is inconsistent with the blocks before it.
@@ -142,6 +144,7 @@ impl ReplayedShard {
         }
         self.index.push(head.id.index, Location::at(at, head.id.term, head.len));
         self.marks.append(head.id.index, head.id);
+        self.note_if_membership(head);
         Ok(())
     }
 
@@ -159,7 +162,14 @@ impl ReplayedShard {
                 return Err(InconsistentBlock { what, affected: format!("shard {affected}") });
             }
         }
+        self.note_if_membership(head);
         Ok(())
+    }
+
+    fn note_if_membership(&mut self, head: &FrameHeader) {
+        if head.entry_kind() == Some(EntryKind::Membership) {
+            self.memberships.insert(head.id.index);
+        }
     }
 
     fn truncate_after(&mut self, last: Option<LogId>) {
@@ -167,12 +177,14 @@ impl ReplayedShard {
         self.marks.truncate_after(last);
         self.index.truncate_from(from);
         self.before_oldest.truncate_from(from);
+        self.memberships.split_off(&from);
     }
 
     fn purge_upto(&mut self, upto: LogId) {
         self.marks.purge_upto(upto);
         self.index.purge_upto(upto.index);
         self.before_oldest.purge_upto(upto.index);
+        self.memberships.retain(|index| *index > upto.index);
     }
 
     /// Records the shard's last log entry that precedes the oldest journal file, as given by that file's checkpoint
@@ -194,7 +206,7 @@ impl ReplayedShard {
     pub(super) fn into_state(self) -> ShardState {
         let ShardCheckpoint { vote, committed, purged, last, .. } = self.marks;
         let index = self.before_oldest.into_index(self.index);
-        ShardState { vote, committed, purged, last, index, ..Default::default() }
+        ShardState { vote, committed, purged, last, index, memberships: self.memberships, ..Default::default() }
     }
 
     /// Checks a later file's checkpoint against the replay so far. Both must give the same last entry for the shard.

@@ -6,7 +6,7 @@
 //!   `append` returns. The *durable* entries are those that have a position in the index.
 //! - The lock is held only for in-memory operations, never across a read, a write or a completion callback.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use super::queue::Queue;
 use super::reserve::Files;
 use super::tail_cache::TailCache;
 use super::wakeup::Wakeup;
-use super::{Entry, JournalOptions, ShardLog, Vote};
+use super::{Entry, EntryKind, JournalOptions, ShardLog, Vote};
 
 /// The journal state that is shared by all handles, the writer and the jobs that prepare files.
 pub(crate) struct Shared {
@@ -69,6 +69,8 @@ pub(crate) struct ShardState {
     pub purged: Option<LogId>,
     pub last: Option<LogId>,
     pub index: EntryIndex,
+    /// The indexes of the membership entries in the log.
+    pub memberships: BTreeSet<LogIndex>,
     /// Unreadable entries and their positions.
     pub lost: BTreeMap<LogIndex, Position>,
     /// The number of truncations of the shard's log since startup.
@@ -101,6 +103,9 @@ impl State {
             let location = Location::pending(entry.id.term, entry.payload.len() as u32, state.round);
             state.index.push(entry.id.index, location);
             state.last = Some(entry.id);
+            if entry.kind == EntryKind::Membership {
+                state.memberships.insert(entry.id.index);
+            }
         }
         Ok(state.round)
     }
@@ -125,6 +130,7 @@ impl State {
         }
         state.index.truncate_from(from);
         state.lost.split_off(&from);
+        state.memberships.split_off(&from);
         self.cache.truncate_from(shard, from);
     }
 
@@ -139,6 +145,7 @@ impl State {
         }
         state.index.purge_upto(upto.index);
         state.lost = state.lost.split_off(&upto.index.next());
+        state.memberships.retain(|index| *index > upto.index);
         self.cache.purge_upto(shard, upto.index);
     }
 
