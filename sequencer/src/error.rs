@@ -77,6 +77,21 @@ pub enum Error {
         /// The reason.
         what: String,
     },
+    /// An operator has removed this node from its cluster.
+    #[error("node {node} was removed from its cluster; to add this machine again, join with an empty data directory")]
+    Removed {
+        /// This node.
+        node: NodeId,
+    },
+    /// This node has lost its replica of a shard, and may not create it again under the same replica id.
+    #[error(
+        "this node has lost its replica of shard {shard}, and the shard's voters have changed since the cluster was \
+         created: run `skein cluster replace` for this node, then join with an empty data directory"
+    )]
+    ReplicaLost {
+        /// The shard.
+        shard: ShardId,
+    },
     /// Another process is running as this node: one of the two data directories is a copy of the other.
     #[error("node {node} is already running at {address}: a copy of its data directory cannot run as another node")]
     Twin {

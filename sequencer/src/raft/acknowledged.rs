@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use logstore::id::{LogIndex, NodeId, Term};
+use logstore::id::{LogIndex, ReplicaId, Term};
 use parking_lot::Mutex;
 
 /// The latest term in which a replica acknowledged anything, and the last entry that it acknowledged to that term's
@@ -32,19 +32,19 @@ pub(crate) struct AckReport {
 
 /// The acknowledged position of each replica of one shard.
 #[derive(Default)]
-pub(crate) struct AckTracker(Mutex<BTreeMap<NodeId, Acknowledged>>);
+pub(crate) struct AckTracker(Mutex<BTreeMap<ReplicaId, Acknowledged>>);
 
 impl AckTracker {
     /// Records an acknowledgement from a replica.
-    pub(crate) fn record_ack(&self, node: NodeId, acknowledged: Acknowledged) {
+    pub(crate) fn record_ack(&self, replica: ReplicaId, acknowledged: Acknowledged) {
         let mut known = self.0.lock();
-        let newest = known.entry(node).or_default();
+        let newest = known.entry(replica).or_default();
         *newest = acknowledged.max(*newest);
     }
 
     /// The latest position that a replica has acknowledged.
-    pub(crate) fn acknowledged_by(&self, node: NodeId) -> Acknowledged {
-        self.0.lock().get(&node).copied().unwrap_or_default()
+    pub(crate) fn acknowledged_by(&self, replica: ReplicaId) -> Acknowledged {
+        self.0.lock().get(&replica).copied().unwrap_or_default()
     }
 }
 
@@ -55,7 +55,7 @@ mod tests {
     #[test]
     fn the_tracker_keeps_the_last_acknowledged_entry_of_the_latest_term() {
         let acknowledged = |term, last| Acknowledged { term: Term(term), last: LogIndex(last) };
-        let (memory, node) = (AckTracker::default(), NodeId(2));
+        let (memory, node) = (AckTracker::default(), ReplicaId(2));
         assert_eq!(memory.acknowledged_by(node), acknowledged(0, 0));
         for (term, last) in [(3, 40), (3, 20), (2, 90)] {
             memory.record_ack(node, acknowledged(term, last));

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use logstore::Journal;
-use logstore::id::{LogIndex, NodeId, ShardId};
+use logstore::id::{LogIndex, NodeId, ReplicaId, ShardId};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::metrics::RaftServerMetrics;
@@ -20,12 +20,14 @@ use crate::raft::acknowledged::{AckTracker, Acknowledged};
 use crate::raft::application::Application;
 use crate::raft::catch_up::{self, CatchUpProgress, SegmentReceiverHandle};
 use crate::raft::checkpoint::Checkpoint;
+use crate::raft::leader_policy::LeaderPolicy;
 use crate::raft::log_store::LogStore;
 use crate::raft::lost_entries::LostEntries;
 use crate::raft::network::Peers;
-use crate::raft::receive;
 use crate::raft::state_machine::StateMachine;
+use crate::raft::transport::Transport;
 use crate::raft::types::{RaftLeader, RaftLogId, TypeConfig, log_index_from_raft};
+use crate::raft::{receive, replica_id};
 use crate::runtime::{self, Instant};
 use crate::{Error, Result};
 
@@ -37,11 +39,6 @@ pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 pub(crate) const LEASE_MS: u64 = 600;
 /// `LEASE_MS` as a duration.
 pub(super) const LEASE: Duration = Duration::from_millis(LEASE_MS);
-/// A candidate for leadership transfer must have responded within this time: two and a half heartbeats.
-const SUCCESSOR_SILENCE_MAX: Duration = Duration::from_millis(500);
-/// Maximum number of entries that the target of a leadership transfer may lack, so that it catches up within half a
-/// second. This is slightly more than the entries in flight under load.
-const SUCCESSOR_LAG_MAX: u64 = 16;
 /// Polling interval during startup. openraft's metrics have no event for "applied in this term".
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Startup fails if it makes no progress for this long.
@@ -51,8 +48,12 @@ const STARTUP_STALL_TIMEOUT_MS: u64 = 60_000;
 #[derive(Clone)]
 pub(crate) struct Group {
     shard: ShardId,
-    node: NodeId,
+    replica: ReplicaId,
     raft: Raft,
+    /// The transport to the other nodes. `None` on a standalone node.
+    transport: Option<Arc<dyn Transport>>,
+    /// Which nodes should lead the shard, and which should not.
+    policy: Arc<Mutex<LeaderPolicy>>,
     server: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
     /// When this replica last heard from a leader.
     heard: Arc<Mutex<Instant>>,
@@ -88,9 +89,9 @@ pub(super) struct FollowerStatus {
 impl FollowerStatus {
     /// Reads a follower's status from openraft's metrics. `None` if this node is not the leader, or the follower has
     /// never responded.
-    pub(super) fn from_metrics(metrics: &RaftMetrics<TypeConfig>, node: NodeId) -> Option<FollowerStatus> {
-        let answered = (*metrics.heartbeat.as_ref()?.get(&node.0)?)?;
-        let has = metrics.replication.as_ref()?.get(&node.0)?.as_ref().map_or(0, |id| id.index + 1);
+    pub(super) fn from_metrics(metrics: &RaftMetrics<TypeConfig>, replica: ReplicaId) -> Option<FollowerStatus> {
+        let answered = (*metrics.heartbeat.as_ref()?.get(&replica.0)?)?;
+        let has = metrics.replication.as_ref()?.get(&replica.0)?.as_ref().map_or(0, |id| id.index + 1);
         let lacks = (metrics.last_log_index? + 1).saturating_sub(has);
         Some(FollowerStatus { silent: Instant::runtime_now() - *answered, lacks })
     }
@@ -102,13 +103,14 @@ impl Group {
     ///
     /// The caller must have restored the shard's state up to `checkpoint`. This function replays the entries after it.
     pub(crate) async fn start(
-        node: NodeId,
+        replica: ReplicaId,
         journal: Journal,
         core: Arc<dyn Application>,
         checkpoint: Option<Checkpoint>,
         peers: Peers,
     ) -> Result<Group> {
         let shard = core.shard();
+        replica_id::check_is_stored(&journal, shard, replica)?;
         let votes_from = receive::voting_allowed_from(journal.shard_log(shard).vote.is_none());
         let log = LogStore::new(journal.clone(), core.clone());
         if let Some(checkpoint) = &checkpoint {
@@ -116,23 +118,41 @@ impl Group {
         }
         let (behind, memory, owed) =
             (peers.catch_up_progress().clone(), peers.ack_tracker().clone(), log.lost_entries().clone());
-        let queued = peers.queued_command_count().clone();
+        let (queued, transport) = (peers.queued_command_count().clone(), peers.transport().cloned());
         let config = Arc::new(raft_config().validate().map_err(|e| raft_error(shard, &e))?);
-        let raft = Raft::new(node.0, config, peers, log, StateMachine::new(core.clone(), checkpoint)).await;
+        let raft = Raft::new(replica.0, config, peers, log, StateMachine::new(core.clone(), checkpoint)).await;
         let raft = raft.map_err(|e| raft_error(shard, &e))?;
         let receiving = catch_up::spawn_segment_receiver(core, journal, raft.clone());
         let heard = Arc::new(Mutex::new(Instant::runtime_now()));
-        let server = raft.server_metrics();
-        Ok(Group { shard, node, server, raft, heard, votes_from, behind, receiving, memory, owed, queued })
+        let (server, policy) = (raft.server_metrics(), Arc::default());
+        Ok(Group {
+            shard,
+            replica,
+            transport,
+            policy,
+            server,
+            raft,
+            heard,
+            votes_from,
+            behind,
+            receiving,
+            memory,
+            owed,
+            queued,
+        })
     }
 
     /// Initializes the group with these voters, unless it already has members. Every node of a new group may call this,
-    /// with the same voters.
+    /// with the same voters. Does nothing unless this replica is one of the founders.
     pub(crate) async fn initialize(&self, voters: &[NodeId]) -> Result<()> {
+        let founders = replica_id::founding_replicas(self.replica, voters);
+        if !founders.contains(&self.replica) {
+            return Ok(());
+        }
         if self.raft.is_initialized().await.map_err(|e| raft_error(self.shard, &e))? {
             return Ok(());
         }
-        let members: BTreeMap<_, _> = voters.iter().map(|node| (node.0, BasicNode::default())).collect();
+        let members: BTreeMap<_, _> = founders.iter().map(|id| (id.0, BasicNode::default())).collect();
         match self.raft.initialize(members).await {
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             made => made.map_err(|e| raft_error(self.shard, &e)),
@@ -180,34 +200,59 @@ impl Group {
 
     /// The leader, as far as this node knows.
     pub(crate) fn leader(&self) -> Option<NodeId> {
-        self.server.borrow_watched().current_leader.map(NodeId)
+        self.server.borrow_watched().current_leader.map(|id| ReplicaId(id).node())
     }
 
     /// The id of this node.
     pub(crate) fn node(&self) -> NodeId {
-        self.node
+        self.replica.node()
+    }
+
+    /// The id of this replica.
+    pub(crate) fn replica(&self) -> ReplicaId {
+        self.replica
     }
 
     /// Whether this node is the group's only voter, in which case it can become leader immediately.
     pub(crate) fn is_only_voter(&self) -> bool {
         let server = self.server.borrow_watched();
         let mut voters = server.membership_config.membership().voter_ids();
-        voters.next() == Some(self.node.0) && voters.next().is_none()
+        voters.next() == Some(self.replica.0) && voters.next().is_none()
     }
 
     /// Whether this node votes in the group.
     pub(crate) fn is_voter(&self) -> bool {
-        self.server.borrow_watched().membership_config.membership().voter_ids().any(|id| id == self.node.0)
+        self.server.borrow_watched().membership_config.membership().voter_ids().any(|id| id == self.replica.0)
     }
 
-    /// The group's voters.
+    /// Whether this replica may stand for election. A voter whose demotion is not committed yet still may: it can be
+    /// the only replica that has the newest entries.
+    pub(super) fn may_stand_for_election(&self) -> bool {
+        let server = self.server.borrow_watched();
+        let memberships = [&server.membership_config, &server.committed_membership_config];
+        memberships.iter().any(|stored| stored.membership().voter_ids().any(|id| id == self.replica.0))
+    }
+
+    /// Whether this replica's log names any members yet.
+    pub(super) fn has_membership(&self) -> bool {
+        self.server.borrow_watched().membership_config.log_id().is_some()
+    }
+
+    /// The nodes of the group's voters, ascending. In a joint configuration, those of both voter sets.
     pub(crate) fn voters(&self) -> SmallVec<[NodeId; 5]> {
-        self.server.borrow_watched().membership_config.membership().voter_ids().map(NodeId).collect()
+        nodes_of(self.server.borrow_watched().membership_config.membership().voter_ids())
     }
 
     /// All nodes that hold a replica, learners included, ascending.
     pub(crate) fn members(&self) -> SmallVec<[NodeId; 5]> {
-        self.server.borrow_watched().membership_config.membership().nodes().map(|(id, _)| NodeId(*id)).collect()
+        nodes_of(self.server.borrow_watched().membership_config.membership().nodes().map(|(id, _)| *id))
+    }
+
+    /// All nodes that may hold data of the shard, ascending. Besides the members, these are the cluster's other nodes:
+    /// a node that is leaving keeps its files until it has been removed from the cluster.
+    pub(crate) fn possible_holders(&self) -> SmallVec<[NodeId; 5]> {
+        let others = self.transport.iter().flat_map(|transport| transport.other_nodes());
+        nodes_of(self.members().into_iter().chain(others).map(|node| node.0))
     }
 
     /// Whether the group has more than one replica, so that its leader has followers.
@@ -219,14 +264,16 @@ impl Group {
     /// is a leader with other replicas.
     pub(crate) fn min_replica_replicated_index(&self) -> Option<LogIndex> {
         let replication = self.metrics().replication?;
-        let others = replication.into_iter().filter(|(node, _)| *node != self.node.0);
+        let others = replication.into_iter().filter(|(id, _)| *id != self.replica.0);
         let last = |last: Option<RaftLogId>| last.map_or(LogIndex(0), |id| log_index_from_raft(id.index));
-        others.map(|(node, matching)| self.behind.index_before_first_needed_entry(NodeId(node), last(matching))).min()
+        others
+            .map(|(id, matching)| self.behind.index_before_first_needed_entry(ReplicaId(id).node(), last(matching)))
+            .min()
     }
 
-    /// The latest log position that `node` has acknowledged to this replica.
-    pub(crate) fn acknowledged_by(&self, node: NodeId) -> Acknowledged {
-        self.memory.acknowledged_by(node)
+    /// The latest log position that `replica` has acknowledged to this replica.
+    pub(crate) fn acknowledged_by(&self, replica: ReplicaId) -> Acknowledged {
+        self.memory.acknowledged_by(replica)
     }
 
     /// The shared counter of commands waiting to be batched into a log entry.
@@ -242,16 +289,6 @@ impl Group {
     /// On the leader, the send time of the last request that a majority acknowledged.
     pub(crate) fn last_majority_ack_at(&self) -> Option<Instant> {
         self.raft.metrics().borrow_watched().last_quorum_acked.map(|at| *at)
-    }
-
-    /// The followers that could take over from this leader: they responded recently and have all or nearly all entries.
-    pub(crate) fn leadership_transfer_candidates(&self) -> SmallVec<[NodeId; 5]> {
-        let metrics = self.metrics();
-        let is_ready =
-            |stands: FollowerStatus| stands.silent < SUCCESSOR_SILENCE_MAX && stands.lacks <= SUCCESSOR_LAG_MAX;
-        let is_heir =
-            |node: &NodeId| *node != self.node && FollowerStatus::from_metrics(&metrics, *node).is_some_and(is_ready);
-        metrics.membership_config.membership().voter_ids().map(NodeId).filter(is_heir).collect()
     }
 
     /// Whether this replica has lost entries that it had acknowledged. If so, it accepts entries from the leader but
@@ -286,6 +323,16 @@ impl Group {
     /// The watch channel of openraft's server metrics, which is read without a call into Raft.
     pub(super) fn server_metrics(&self) -> &WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>> {
         &self.server
+    }
+
+    /// The transport to the other nodes. `None` on a standalone node.
+    pub(super) fn transport(&self) -> Option<&dyn Transport> {
+        self.transport.as_deref()
+    }
+
+    /// Which nodes should lead the shard, and which should not.
+    pub(super) fn leader_policy(&self) -> &Mutex<LeaderPolicy> {
+        &self.policy
     }
 
     /// The openraft handle of this group.
@@ -367,6 +414,14 @@ fn raft_config() -> Config {
         api_channel_size: Some(1024),
         ..Config::default()
     }
+}
+
+/// The nodes of the replicas with these Raft ids, ascending and without repeats.
+fn nodes_of(ids: impl Iterator<Item = u64>) -> SmallVec<[NodeId; 5]> {
+    let mut nodes: SmallVec<[NodeId; 5]> = ids.map(|id| ReplicaId(id).node()).collect();
+    nodes.sort_unstable();
+    nodes.dedup();
+    nodes
 }
 
 fn has_recovered(metrics: &RaftMetrics<TypeConfig>) -> bool {

@@ -20,6 +20,7 @@ use crate::raft::application::Application;
 use crate::raft::checkpoint::Checkpoint;
 use crate::raft::lost_entries::LostEntries;
 use crate::raft::membership::{StoredVote, decode_membership, encode_membership};
+use crate::raft::replica_id::stored_generation;
 use crate::raft::types::{
     Payload, RaftEntry, RaftLogId, RaftPayload, RaftVote, TypeConfig, log_id_from_raft, log_index_from_raft,
     raft_log_id_of,
@@ -35,6 +36,8 @@ pub(crate) struct LogStore {
     journal: Journal,
     core: Arc<dyn Application>,
     owed: Arc<LostEntries>,
+    /// The replica's generation, which is stored with every vote.
+    generation: u32,
 }
 
 impl LogStore {
@@ -42,7 +45,8 @@ impl LogStore {
     pub(crate) fn new(journal: Journal, core: Arc<dyn Application>) -> LogStore {
         let owed = LostEntries::load(&journal, core.shard());
         core.on_synced(journal.last_index(core.shard()));
-        LogStore { journal, core, owed }
+        let generation = stored_generation(&journal.shard_log(core.shard())).unwrap_or(0);
+        LogStore { journal, core, owed, generation }
     }
 
     /// The tracker of entries that this replica acknowledged and has since lost.
@@ -175,7 +179,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &RaftVote) -> io::Result<()> {
-        let vote = Vote(StoredVote { vote: *vote, owed: self.owed.recovery_target_position() }.encode());
+        let owed = self.owed.recovery_target_position();
+        let vote = Vote(StoredVote { vote: *vote, owed, generation: self.generation }.encode());
         self.run_until_durable(|journal, shard, done| journal.save_vote(shard, vote, done)).await
     }
 

@@ -14,8 +14,13 @@
 //! A replica that has lost data, or has none, may have sent votes or acknowledgements to any peer. It therefore waits
 //! until enough peers have responded that every quorum it ever took part in includes one of them. A replica that still
 //! has everything the peers report needs fewer responses: just enough to form a majority together with itself.
+//! [`super::witness`] says whose responses count.
+//!
+//! An empty replica of a data shard keeps its id only if the voters are still the founders. Otherwise its node must
+//! join again, and gets new replica ids. A founder of the meta shard may have been down when that shard was founded, so
+//! it keeps its id in any case, and catches up before it votes.
 
-use std::io;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,7 +34,8 @@ use crate::raft::log_store::run_until_durable;
 use crate::raft::membership::StoredVote;
 use crate::raft::transport::{Replica, Transport};
 use crate::raft::types::RaftVote;
-use crate::runtime;
+use crate::raft::witness::{ReplicaReport, WitnessAnswers};
+use crate::{Error, Result, runtime};
 
 /// Timeout for each round of queries. A running node responds within a few milliseconds.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -46,7 +52,7 @@ pub(crate) struct LostEntries {
 impl LostEntries {
     /// Loads from the journal the log position that this replica must recover, if any.
     pub(crate) fn load(journal: &Journal, shard: ShardId) -> Arc<LostEntries> {
-        let owed = stored_vote(&journal.shard_log(shard)).and_then(|kept| kept.owed);
+        let owed = StoredVote::of(&journal.shard_log(shard)).and_then(|kept| kept.owed);
         Arc::new(LostEntries { journal: journal.clone(), shard, until: Mutex::new(owed) })
     }
 
@@ -69,21 +75,19 @@ impl LostEntries {
 
 /// Detects whether this replica has lost log entries that it had acknowledged, by asking its peers what it
 /// acknowledged. If entries are missing from the local log, stores the position up to which the replica must recover.
-/// Returns once enough peers have responded.
+/// Returns once enough peers have responded. `founders` are the nodes that founded the Raft group, or are about to.
 pub(crate) async fn detect_lost_entries(
     transport: &dyn Transport,
     us: Replica,
-    voters: &[NodeId],
+    founders: &[NodeId],
     journal: &Journal,
-) -> io::Result<()> {
+) -> Result<()> {
     let log = journal.shard_log(us.shard);
-    let kept = stored_vote(&log);
+    let kept = StoredVote::of(&log);
     let vote = kept.map(|kept| kept.vote);
-    let answers = query_peers(transport, us, voters, |answers| match has_lost_acknowledged_data(&log, vote, answers) {
-        true => voters.len().div_ceil(2),
-        false => voters.len() / 2,
-    });
-    let answers = answers.await;
+    let own = ReplicaReport::of_stored(journal, us.shard).await?;
+    let has_lost_data = |answers: &[AckReport]| has_lost_acknowledged_data(&log, vote, answers);
+    let answers = await_witnesses(transport, us, founders, &own, has_lost_data).await?;
     let Some((term, owed)) = position_to_recover(&log, vote, &answers) else { return Ok(()) };
     let (shard, upto, held) = (us.shard.0, owed.last, last_log_position(&log).last);
     match vote {
@@ -107,32 +111,46 @@ pub(crate) async fn detect_lost_entries(
     // Unless a vote in `term` or later is already stored, store one for this node itself, a candidate that no peer
     // knows of. The replica may have voted in that term before it lost data, and must not vote twice. The vote of that
     // term's leader still ranks higher than this one.
-    let vote = vote.filter(|vote| vote.leader_id.term >= term.0).unwrap_or_else(|| RaftVote::new(term.0, us.node.0));
+    let vote = vote.filter(|vote| vote.leader_id.term >= term.0).unwrap_or_else(|| RaftVote::new(term.0, us.id().0));
     let owed = kept.and_then(|kept| kept.owed).max(Some(owed));
-    let vote = Vote(StoredVote { vote, owed }.encode());
-    run_until_durable(|done| journal.save_vote(us.shard, vote, done)).await
+    let vote = Vote(StoredVote { vote, owed, generation: us.generation }.encode());
+    let saved = run_until_durable(|done| journal.save_vote(us.shard, vote, done)).await;
+    saved.map_err(|error| Error::Raft { shard: us.shard, what: error.to_string() })
 }
 
-/// Queries the peers until enough have responded. The required number rises if the responses so far show that this
-/// replica has lost data.
-async fn query_peers(
+/// Queries the peers until enough witnesses have responded. More are needed if `has_lost_data` holds for the responses.
+async fn await_witnesses(
     transport: &dyn Transport,
     us: Replica,
-    voters: &[NodeId],
-    needed: impl Fn(&[AckReport]) -> usize,
-) -> Vec<AckReport> {
-    let others: Vec<NodeId> = voters.iter().copied().filter(|node| *node != us.node).collect();
+    founders: &[NodeId],
+    own: &ReplicaReport,
+    has_lost_data: impl Fn(&[AckReport]) -> bool,
+) -> Result<Vec<AckReport>> {
+    let is_empty = own.generation.is_none();
     loop {
-        let ask = |witness| {
-            let asked = transport.query_acknowledged(Replica { node: witness, shard: us.shard }, us.node);
-            async move { runtime::within(QUERY_TIMEOUT, asked).await?.ok() }
-        };
-        let answers: Vec<_> = join_all(others.iter().copied().map(ask)).await.into_iter().flatten().collect();
-        if answers.len() >= needed(&answers) {
-            return answers;
+        let reports = query_peers(transport, us, founders).await;
+        let acks: Vec<AckReport> = reports.values().map(|report| report.acks).collect();
+        let answers = WitnessAnswers { us: us.id(), own, founders, reports };
+        if is_empty && us.shard != ShardId::META && answers.have_voters_changed() {
+            return Err(Error::ReplicaLost { shard: us.shard });
+        }
+        // A sole voter has no other witness, but a learner can tell it that the shard is not new.
+        let awaits_learner = is_empty && acks.is_empty() && !transport.other_nodes().is_empty();
+        if answers.suffice(has_lost_data(&acks)) && !awaits_learner {
+            return Ok(acks);
         }
         runtime::sleep(RETRY_DELAY).await;
     }
+}
+
+/// Asks every other node once for its report, and returns those that arrive in time.
+async fn query_peers(transport: &dyn Transport, us: Replica, founders: &[NodeId]) -> BTreeMap<NodeId, ReplicaReport> {
+    let nodes: BTreeSet<NodeId> = founders.iter().copied().chain(transport.other_nodes()).collect();
+    let ask = |node: NodeId| {
+        let asked = transport.query_replica(Replica::on_node(node, us.shard), us.id());
+        async move { Some((node, runtime::within(QUERY_TIMEOUT, asked).await?.ok()?)) }
+    };
+    join_all(nodes.into_iter().filter(|node| *node != us.node).map(ask)).await.into_iter().flatten().collect()
 }
 
 /// Whether this replica has lost something that it acknowledged. Compares its log and vote with the acknowledgements
@@ -157,11 +175,7 @@ fn position_to_recover(log: &ShardLog, vote: Option<RaftVote>, answers: &[AckRep
 
 /// The newest Raft term that a shard's log has recorded, which is the term of its stored vote. 0 if there is none.
 pub(crate) fn newest_term_in_log(log: &ShardLog) -> Term {
-    Term(stored_vote(log).map_or(0, |kept| kept.vote.leader_id.term))
-}
-
-fn stored_vote(log: &ShardLog) -> Option<StoredVote> {
-    StoredVote::decode(&log.vote.as_ref()?.0)
+    Term(StoredVote::of(log).map_or(0, |kept| kept.vote.leader_id.term))
 }
 
 /// The index and term of a log's last entry.

@@ -16,6 +16,13 @@
 //!             | u64     | u64     |
 //!             +---------+---------+
 //!
+//! kept vote of a replica whose generation is not 0 (from format level 5):
+//!             0   1            5
+//!             +---+------------+------------------+
+//!             | 2 | generation | kept vote        |
+//!             | u8| u32        |                  |
+//!             +---+------------+------------------+
+//!
 //! membership  0   1          3         5
 //!             +---+----------+---------+---------------------------------+--------------------------------------+
 //!             | 1 | configs  | nodes   | configs x { voters u16,         | nodes x { id u64, addr_len u16,      |
@@ -23,12 +30,13 @@
 //!             +---+----------+---------+---------------------------------+--------------------------------------+
 //! ```
 //!
-//! A membership with two voter sets (configs) is a Raft joint configuration. A node in no voter set is a learner. Node
-//! ids are in ascending order.
+//! A membership with two voter sets (configs) is a Raft joint configuration. A node in no voter set is a learner. All
+//! ids are replica ids, in ascending order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes};
+use logstore::ShardLog;
 use logstore::id::{LogIndex, NodeId, Term};
 use openraft::BasicNode;
 
@@ -36,6 +44,8 @@ use crate::raft::acknowledged::Acknowledged;
 use crate::raft::types::{RaftMembership, RaftVote};
 
 const ENCODING_VERSION: u8 = 1;
+/// The first byte of a stored vote that begins with the replica's generation.
+const VERSION_WITH_GENERATION: u8 = 2;
 /// Encoded size of a vote: version, committed flag, term and node id.
 pub(crate) const VOTE_BYTES: usize = 18;
 /// Encoded size of the log position (term and index) that a replica must recover after losing entries.
@@ -72,12 +82,19 @@ pub(crate) struct StoredVote {
     pub(crate) vote: RaftVote,
     /// Set if the replica has lost data: the log position that it must reach again before it may vote.
     pub(crate) owed: Option<Acknowledged>,
+    /// The generation of the replica that this vote and log belong to.
+    pub(crate) generation: u32,
 }
 
 impl StoredVote {
     /// Encodes the vote in the layout shown in the module header.
     pub(crate) fn encode(&self) -> Bytes {
-        let mut out = encode_vote(&self.vote).to_vec();
+        let mut out = Vec::new();
+        if self.generation != 0 {
+            out.put_u8(VERSION_WITH_GENERATION);
+            out.put_u32_le(self.generation);
+        }
+        out.put_slice(&encode_vote(&self.vote));
         if let Some(Acknowledged { term, last }) = self.owed {
             out.put_u64_le(term.0);
             out.put_u64_le(last.0);
@@ -86,7 +103,12 @@ impl StoredVote {
     }
 
     /// Decodes a stored vote. Returns `None` if the bytes are invalid.
-    pub(crate) fn decode(bytes: &[u8]) -> Option<StoredVote> {
+    pub(crate) fn decode(mut bytes: &[u8]) -> Option<StoredVote> {
+        let mut generation = 0;
+        if bytes.first() == Some(&VERSION_WITH_GENERATION) {
+            bytes.advance(1);
+            generation = bytes.try_get_u32_le().ok().filter(|generation| *generation != 0)?;
+        }
         let (vote, mut owed) = bytes.split_at_checked(VOTE_BYTES)?;
         let vote = decode_vote(vote)?;
         let owed = match owed.len() {
@@ -96,7 +118,12 @@ impl StoredVote {
             }
             _ => return None,
         };
-        Some(StoredVote { vote, owed })
+        Some(StoredVote { vote, owed, generation })
+    }
+
+    /// The vote that is stored with a shard's log, if there is a valid one.
+    pub(crate) fn of(log: &ShardLog) -> Option<StoredVote> {
+        StoredVote::decode(&log.vote.as_ref()?.0)
     }
 }
 
@@ -189,7 +216,10 @@ mod tests {
         for vote in [RaftVote::new(0, 0), RaftVote::new(3, 7), RaftVote::new_committed(u64::MAX, 1)] {
             assert_eq!(decode_vote(&encode_vote(&vote)), Some(vote));
             for owed in [None, Some(Acknowledged { term: Term(4), last: LogIndex(900) })] {
-                let kept = StoredVote { vote, owed };
+                let kept = StoredVote { vote, owed, generation: 0 };
+                assert_eq!(kept.encode()[..VOTE_BYTES], encode_vote(&vote), "the layout of the first release");
+                let joined = StoredVote { generation: 7, ..kept };
+                assert_eq!(StoredVote::decode(&joined.encode()), Some(joined));
                 assert_eq!(StoredVote::decode(&kept.encode()), Some(kept));
                 assert_eq!(StoredVote::decode(&kept.encode()[1..]), None);
             }

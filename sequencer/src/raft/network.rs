@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures::stream::{self, Stream};
 use futures::{FutureExt, StreamExt, future};
-use logstore::id::{LogIndex, NodeId, ShardId, Term};
+use logstore::id::{LogIndex, ReplicaId, ShardId, Term};
 use openraft::alias::{SnapshotOf, VoteOf};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{ReplicationClosed, StreamingError};
@@ -64,6 +64,11 @@ impl Peers {
         Peers { transport: Some(transport), ..Peers::without_transport(shard) }
     }
 
+    /// The transport to the other nodes. `None` on a standalone node.
+    pub(super) fn transport(&self) -> Option<&Arc<dyn Transport>> {
+        self.transport.as_ref()
+    }
+
     /// The positions that the peers have acknowledged to this node.
     pub(crate) fn ack_tracker(&self) -> &Arc<AckTracker> {
         &self.memory
@@ -80,7 +85,7 @@ impl Peers {
     }
 
     fn new_peer_client(&self, target: u64, is_for_beats: bool) -> Peer {
-        let to = Replica { node: NodeId(target), shard: self.shard };
+        let to = Replica::new(ReplicaId(target), self.shard);
         let (behind, memory, queued) = (self.behind.clone(), self.memory.clone(), self.queued.clone());
         Peer { to, transport: self.transport.clone(), is_for_beats, behind, memory, queued }
     }
@@ -130,7 +135,7 @@ impl Peer {
         let (to, behind, memory) = (self.to, self.behind.clone(), self.memory.clone());
         let checked = answers.flat_map(move |answer| {
             let last = if let Ok(Ok(Some(last))) = &answer { Some(log_index_from_raft(last.index)) } else { None };
-            last.into_iter().for_each(|last| memory.record_ack(to.node, Acknowledged { term, last }));
+            last.into_iter().for_each(|last| memory.record_ack(to.id(), Acknowledged { term, last }));
             let is_too_far = last.is_some_and(|last| behind.lacks_purged_entries(last));
             let too_slow =
                 is_too_far.then(|| Err(unreachable(to, "the replica is too far behind to catch up from the journal")));
@@ -216,7 +221,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let term = Term(request.vote.leader_id.term);
         let answer = self.call(option, |transport, to| transport.vote(to, request)).await?;
         if answer.vote_granted {
-            self.memory.record_ack(self.to.node, Acknowledged { term, last: LogIndex(0) });
+            self.memory.record_ack(self.to.id(), Acknowledged { term, last: LogIndex(0) });
         }
         Ok(answer)
     }

@@ -2,7 +2,7 @@
 //! it can.
 //!
 //! Invariant: a shard's leadership moves back to its preferred leader automatically only after that node has been
-//! unavailable. A requested transfer to another node is deliberate, so it is not undone while the preferred leader
+//! unavailable, or has newly become the preferred leader. A requested transfer to another node is deliberate, so it is not undone while the preferred leader
 //! stays up.
 
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::runtime::Instant;
 /// would take the leadership each time it came up.
 const STABLE_PERIOD: Duration = Duration::from_secs(5);
 
-/// The shard's preferred leader. `voters` must be in ascending order.
+/// The shard's preferred leader, unless the cluster map names one. `voters` must be in ascending order.
 pub(super) fn preferred_leader_of(voters: &[NodeId], shard: ShardId) -> Option<NodeId> {
     voters.get(usize::from(shard.0) % voters.len().max(1)).copied()
 }

@@ -106,7 +106,7 @@ impl Group {
     }
 
     /// Validates an append request, because openraft does not, and records that its leader has been heard from. A
-    /// request is invalid if it names this node as the leader. It is also invalid if its leader is not outdated and its
+    /// request is invalid if it names this replica as the leader. It is also invalid if its leader is not outdated and its
     /// entries contradict a committed entry.
     fn validate_append(&self, append: &AppendEntriesRequest<TypeConfig>) -> bool {
         let (vote, committed) = {
@@ -116,7 +116,7 @@ impl Group {
         };
         let mut named = append.prev_log_id.iter().chain(append.entries.iter().map(|entry| &entry.log_id));
         let has_committed = committed.is_none_or(|committed| named.all(|id| could_be_in_same_raft_log(id, &committed)));
-        let may_be = append.vote.leader_id.voted_for != self.node().0 && (has_committed || append.vote < vote);
+        let may_be = append.vote.leader_id.voted_for != self.replica().0 && (has_committed || append.vote < vote);
         if may_be {
             self.record_leader_contact(&append.vote);
         }

@@ -23,7 +23,7 @@ use tokio::sync::Notify;
 
 use crate::raft::clock::ClusterClock;
 use crate::raft::group::{Group, LEASE_MS};
-use crate::raft::preferred_leader::{PreferredLeader, preferred_leader_of};
+use crate::raft::preferred_leader::PreferredLeader;
 use crate::runtime::{self, Instant};
 
 /// The interval between Raft heartbeats. Three heartbeats fit in one leader lease, and they cost half as much as with a
@@ -34,10 +34,13 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
 const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
 /// The short tick interval used at startup, while some Raft group could elect this node immediately.
 const STARTUP_TICK_INTERVAL: Duration = Duration::from_millis(5);
+/// How long a new replica without members counts as starting. A founder is initialized sooner, but a learner may wait
+/// for its leader indefinitely.
+const INITIALIZATION_WINDOW: Duration = Duration::from_secs(5);
 /// Interval between election attempts. It leaves time for two round trips and two fsyncs of a vote.
 const ELECTION_RETRY: Duration = Duration::from_millis(250);
-/// Extra election delay for a node whose clock is off, so that a node with a correct clock leads if one can.
-const CLOCK_SKEW_ELECTION_DELAY: Duration = Duration::from_secs(2);
+/// Extra election delay for a node that should not lead or whose clock is off, so that another node leads if one can.
+const LAST_RESORT_ELECTION_DELAY: Duration = Duration::from_secs(2);
 /// Interval between attempts to transfer leadership away. If the chosen successor does not respond, the other voters
 /// have time to elect a leader.
 const LEADER_TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -79,14 +82,16 @@ struct TickerState {
 struct TickedGroup {
     node: NodeId,
     group: Group,
+    /// When the ticker began to watch the group.
+    watched_since: Instant,
     /// When this node last led, or heard from the leader.
     heard: Instant,
     /// No election starts before this time, because the previous one may still be in progress.
     retry_at: Instant,
     /// Whether this node has stood for election since it last heard from a leader.
     stood: bool,
-    /// Set while this node leads a shard whose preferred leader is another node.
-    home: Option<PreferredLeader>,
+    /// The shard's preferred leader and its readiness. Set while this node leads.
+    home: Option<(NodeId, PreferredLeader)>,
     unanswered: QuorumAckTracker,
 }
 
@@ -139,6 +144,7 @@ impl Ticker {
         self.shared.groups.lock().push(TickedGroup {
             node,
             group,
+            watched_since: now,
             heard: now,
             retry_at: now,
             stood: false,
@@ -146,6 +152,11 @@ impl Ticker {
             unanswered: QuorumAckTracker::default(),
         });
         self.shared.wake();
+    }
+
+    /// Stops driving heartbeats and elections for a shard's group.
+    pub(crate) fn unwatch(&self, shard: ShardId) {
+        self.shared.groups.lock().retain(|watched| watched.group.shard() != shard);
     }
 }
 
@@ -219,34 +230,39 @@ fn tick_all(groups: &mut [TickedGroup], now: Instant, clock: &ClusterClock) -> D
     let mut starting = false;
     let is_off = clock.is_skewed();
     for watched in groups {
-        let heir = if is_off { watched.choose_successor(now, clock) } else { None };
-        let need = match heir
+        let should_not_lead = is_off || watched.group.should_not_lead(watched.node);
+        let need = match watched
+            .choose_successor(now, clock, should_not_lead)
             .or_else(|| watched.successor_after_quorum_loss(now))
             .or_else(|| watched.preferred_leader_if_due(now, clock))
         {
             Some(heir) => TickAction::Heir(heir),
-            None => watched.next_action(now, if is_off { CLOCK_SKEW_ELECTION_DELAY } else { Duration::ZERO }),
+            None => watched.next_action(now, if should_not_lead { LAST_RESORT_ELECTION_DELAY } else { Duration::ZERO }),
         };
-        starting |= watched.is_starting();
+        starting |= watched.is_starting(now);
         watched.trigger_action(need, now);
     }
     if starting { STARTUP_TICK_INTERVAL } else { HEARTBEAT_INTERVAL }
 }
 
 impl TickedGroup {
-    /// The follower to transfer leadership to: the first, in this shard's ranking of nodes, that is up to date and has
-    /// a correct clock.
-    fn choose_successor(&self, now: Instant, clock: &ClusterClock) -> Option<NodeId> {
+    /// The follower to transfer leadership to, if this leader should not lead or has been demoted. openraft lets a
+    /// demoted leader go on leading. The successor is the first up-to-date follower in this shard's ranking of nodes,
+    /// and has a correct clock if any of them has. If this node's own clock is off, the successor's must be correct.
+    fn choose_successor(&self, now: Instant, clock: &ClusterClock, should_not_lead: bool) -> Option<NodeId> {
         if now < self.retry_at || self.group.leading_term().is_none() {
             return None;
         }
+        let is_demoted = !self.group.may_stand_for_election();
+        let heirs = match (is_demoted, should_not_lead) {
+            (true, _) => self.group.last_resort_candidates(),
+            (false, true) => self.group.leadership_transfer_candidates(),
+            (false, false) => return None,
+        };
         let shard = self.group.shard();
-        let heirs = self
-            .group
-            .leadership_transfer_candidates()
-            .into_iter()
-            .filter(|node| clock.is_peer_clock_in_tolerance(*node));
-        heirs.min_by_key(|node| (node_rank_hash(*node, shard), *node))
+        let rank = |node: NodeId| (!clock.is_peer_clock_in_tolerance(node), node_rank_hash(node, shard), node);
+        let (is_clock_unproven, _, heir) = heirs.into_iter().map(rank).min()?;
+        (is_demoted || !is_clock_unproven || !clock.is_skewed()).then_some(heir)
     }
 
     /// Chooses the node to transfer leadership to when this leader no longer gets responses from a majority. The
@@ -265,17 +281,22 @@ impl TickedGroup {
         others.get(turn % others.len().max(1)).copied()
     }
 
-    /// The shard's preferred leader, if leadership should move back to it now.
+    /// The shard's preferred leader, if leadership should move to it now: it was away, or has just become preferred.
     fn preferred_leader_if_due(&mut self, now: Instant, clock: &ClusterClock) -> Option<NodeId> {
-        let led = self.group.leading_term().and_then(|_| preferred_leader_of(&self.group.voters(), self.group.shard()));
-        let Some(home) = led.filter(|home| *home != self.node) else {
+        let Some(home) = self.group.leading_term().and_then(|_| self.group.preferred_leader()) else {
             self.home = None;
             return None;
         };
+        let (tracked, readiness) = self.home.get_or_insert((home, PreferredLeader::for_new_leader(self.stood)));
+        if *tracked != home {
+            (*tracked, *readiness) = (home, PreferredLeader::for_new_leader(true));
+        }
+        if home == self.node {
+            return None;
+        }
         let is_ready =
             self.group.leadership_transfer_candidates().contains(&home) && clock.is_peer_clock_in_tolerance(home);
-        let goes = self.home.get_or_insert(PreferredLeader::for_new_leader(self.stood)).record_readiness(is_ready, now);
-        (goes && now >= self.retry_at).then_some(home)
+        (readiness.record_readiness(is_ready, now) && now >= self.retry_at).then_some(home)
     }
 
     fn next_action(&mut self, now: Instant, more_patience: Duration) -> TickAction {
@@ -284,17 +305,22 @@ impl TickedGroup {
             return if self.group.has_followers() { TickAction::Beat } else { TickAction::Nothing };
         }
         self.stood &= self.group.leader().is_none();
-        if now < self.retry_at || !self.group.is_voter() || self.group.has_lost_entries() {
+        if now < self.retry_at || !self.group.may_stand_for_election() || self.group.has_lost_entries() {
             return TickAction::Nothing;
         }
         self.heard = self.heard.max(self.group.last_leader_contact());
-        let patience = election_timeout(self.node, &self.group.voters(), self.group.shard()) + more_patience;
+        let (voters, home) = (self.group.voters(), self.group.preferred_leader());
+        let patience = election_timeout(self.node, &voters, home, self.group.shard()) + more_patience;
         election_action(self.group.is_only_voter(), now - self.heard, patience)
     }
 
     /// Whether this node could become the group's leader immediately but has not yet.
-    fn is_starting(&self) -> bool {
-        self.group.leading_term().is_none() && (self.group.is_only_voter() || !self.group.is_voter())
+    fn is_starting(&self, now: Instant) -> bool {
+        let group = &self.group;
+        let is_founding = group.replica().generation() == 0
+            && now - self.watched_since < INITIALIZATION_WINDOW
+            && !group.has_membership();
+        group.leading_term().is_none() && (is_founding || (group.is_only_voter() && !group.has_lost_entries()))
     }
 
     /// Triggers the heartbeat, election or transfer without waiting (its future is polled once), so a group that is
@@ -309,6 +335,7 @@ impl TickedGroup {
                 trigger.elect(true).now_or_never()
             }
             TickAction::Heir(heir) => {
+                let Some(heir) = self.group.voter_on(heir) else { return };
                 self.retry_at = now + LEADER_TRANSFER_RETRY_INTERVAL;
                 metrics::counter!("skein_leads_given_up_total").increment(1);
                 trigger.transfer_leader(heir.0).now_or_never()
@@ -340,8 +367,8 @@ fn election_action(only_voter: bool, silent: Duration, patience: Duration) -> Ti
 
 /// This node's election timeout for a shard. Voters are ranked with the preferred leader first and the rest in a
 /// different order for each shard, so that a dead node's shards do not all go to one peer.
-fn election_timeout(node: NodeId, voters: &[NodeId], shard: ShardId) -> Duration {
-    let (own, home) = (node_rank_hash(node, shard), preferred_leader_of(voters, shard));
+fn election_timeout(node: NodeId, voters: &[NodeId], home: Option<NodeId>, shard: ShardId) -> Duration {
+    let own = node_rank_hash(node, shard);
     let place = |node: NodeId| (Some(node) != home, node_rank_hash(node, shard), node);
     let rank = voters.iter().filter(|other| place(**other) < place(node)).count() as u64;
     let jitter = (own >> 8) % ELECTION_JITTER_MS;
@@ -360,6 +387,7 @@ fn node_rank_hash(node: NodeId, shard: ShardId) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::raft::preferred_leader::preferred_leader_of;
 
     #[test]
     fn a_sole_voter_is_elected_at_once_and_other_voters_wait_for_the_election_timeout() {
@@ -391,7 +419,8 @@ mod tests {
         let voters = [1, 2, 3].map(NodeId);
         let mut first = [0; 3];
         for shard in (0..60).map(ShardId) {
-            let patience = voters.map(|node| election_timeout(node, &voters, shard).as_millis() as u64);
+            let home = preferred_leader_of(&voters, shard);
+            let patience = voters.map(|node| election_timeout(node, &voters, home, shard).as_millis() as u64);
             assert!(patience.iter().all(|ms| (LEASE_MS + LEASE_MARGIN_MS..1_200).contains(ms)), "{patience:?}");
             let least = patience.iter().min().unwrap();
             first[patience.iter().position(|ms| ms == least).unwrap()] += 1;

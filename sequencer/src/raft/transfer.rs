@@ -5,12 +5,18 @@
 
 use std::time::Duration;
 
-use logstore::id::NodeId;
+use logstore::id::{NodeId, ReplicaId};
 use openraft::async_runtime::watch::WatchReceiver;
+use smallvec::SmallVec;
 
 use crate::raft::group::{FollowerStatus, Group, LEASE};
 use crate::runtime;
 
+/// A candidate for leadership transfer must have responded within this time: two and a half heartbeats.
+const SUCCESSOR_SILENCE_MAX: Duration = Duration::from_millis(500);
+/// Maximum number of entries that a candidate for leadership transfer may lack, so that it catches up within half a
+/// second. This is slightly more than the entries in flight under load.
+const SUCCESSOR_LAG_MAX: u64 = 16;
 /// The most log entries by which a transfer's target node may trail the leader. The target waits for the missing
 /// entries before it takes over.
 const TARGET_LAG_ENTRIES_MAX: u64 = 64;
@@ -23,10 +29,46 @@ const SHUTDOWN_TRANSFER_TIMEOUT: Duration = Duration::from_millis(250);
 impl Group {
     /// Transfers leadership and waits until `to` leads. On failure, returns the reason.
     pub(crate) async fn hand_over(&self, to: NodeId) -> Result<(), String> {
-        if let Some(why) = self.transfer_blocker(to) {
-            return Err(why);
+        if self.should_not_lead(to) {
+            return Err(format!("node {to} takes no leadership, because it is draining or unhealthy"));
         }
-        self.raft().trigger().transfer_leader(to.0).await.map_err(|fatal| fatal.to_string())?;
+        self.transfer_leadership(to).await
+    }
+
+    /// The followers that could take over from this leader: they responded recently and have all or nearly all entries.
+    /// Followers that should not lead are left out.
+    pub(crate) fn leadership_transfer_candidates(&self) -> SmallVec<[NodeId; 5]> {
+        self.ready_followers().into_iter().filter(|node| !self.should_not_lead(*node)).collect()
+    }
+
+    /// The candidates for a leader that cannot stay. If there is no other choice, they include followers that should
+    /// not lead.
+    pub(super) fn last_resort_candidates(&self) -> SmallVec<[NodeId; 5]> {
+        let willing = self.leadership_transfer_candidates();
+        if willing.is_empty() { self.ready_followers() } else { willing }
+    }
+
+    /// The other voters that responded recently and have all or nearly all entries. Voters that a joint configuration
+    /// is about to demote are left out.
+    fn ready_followers(&self) -> SmallVec<[NodeId; 5]> {
+        let metrics = self.metrics();
+        let is_ready =
+            |stands: FollowerStatus| stands.silent < SUCCESSOR_SILENCE_MAX && stands.lacks <= SUCCESSOR_LAG_MAX;
+        let is_heir =
+            |id: &ReplicaId| *id != self.replica() && FollowerStatus::from_metrics(&metrics, *id).is_some_and(is_ready);
+        let voters = metrics.membership_config.membership().get_joint_config().last().into_iter().flatten();
+        voters.map(|id| ReplicaId(*id)).filter(is_heir).map(ReplicaId::node).collect()
+    }
+
+    /// The voter on `node`, if there is one.
+    pub(super) fn voter_on(&self, node: NodeId) -> Option<ReplicaId> {
+        let membership = self.membership();
+        membership.replica_on(node).filter(|id| membership.is_voter(*id))
+    }
+
+    async fn transfer_leadership(&self, to: NodeId) -> Result<(), String> {
+        let successor = self.check_successor(to)?;
+        self.raft().trigger().transfer_leader(successor.0).await.map_err(|fatal| fatal.to_string())?;
         let led = runtime::within(TRANSFER_TIMEOUT, self.wait_until_leader_is(to)).await;
         led.ok_or_else(|| format!("node {to} did not become leader within {TRANSFER_TIMEOUT:?}"))
     }
@@ -34,7 +76,7 @@ impl Group {
     /// Transfers leadership to any suitable node before shutdown, so that peers need not detect the leader's absence.
     /// Returns at once if no node is suitable.
     pub(crate) async fn transfer_before_shutdown(&self) {
-        let heirs = self.leadership_transfer_candidates();
+        let heirs = self.last_resort_candidates();
         // Each shard starts with a different successor, so that this node's shards do not all move to one peer.
         let first = usize::from(self.shard().0) % heirs.len().max(1);
         for heir in heirs.iter().cycle().skip(first).take(heirs.len()) {
@@ -42,26 +84,28 @@ impl Group {
                 return;
             }
             // The transfer can fail, for example if the chosen successor has just shut down too.
-            if let Some(Err(why)) = runtime::within(SHUTDOWN_TRANSFER_TIMEOUT, self.hand_over(*heir)).await {
+            if let Some(Err(why)) = runtime::within(SHUTDOWN_TRANSFER_TIMEOUT, self.transfer_leadership(*heir)).await {
                 tracing::info!(shard = self.shard().0, %why, "leadership transfer failed");
             }
         }
     }
 
-    /// The reason why `to` cannot take over, as far as this leader knows.
-    fn transfer_blocker(&self, to: NodeId) -> Option<String> {
+    /// Returns the voter on `to`, or the reason why it cannot take over, as far as this leader knows.
+    fn check_successor(&self, to: NodeId) -> Result<ReplicaId, String> {
         let metrics = self.metrics();
         if metrics.replication.is_none() {
-            return Some("this node is not the shard's leader".to_string());
+            return Err("this node is not the shard's leader".to_string());
         }
-        if !self.voters().contains(&to) {
-            return Some(format!("node {to} has no replica of the shard"));
-        }
-        match FollowerStatus::from_metrics(&metrics, to) {
-            Some(FollowerStatus { silent, lacks }) if silent < LEASE => {
-                (lacks > TARGET_LAG_ENTRIES_MAX).then(|| format!("node {to} is {lacks} entries behind"))
+        let successor = self.voter_on(to).ok_or_else(|| match self.members().contains(&to) {
+            true => format!("the replica on node {to} is a learner, which cannot lead"),
+            false => format!("node {to} has no replica of the shard"),
+        })?;
+        match FollowerStatus::from_metrics(&metrics, successor).filter(|status| status.silent < LEASE) {
+            Some(FollowerStatus { lacks, .. }) if lacks > TARGET_LAG_ENTRIES_MAX => {
+                Err(format!("node {to} is {lacks} entries behind"))
             }
-            _ => Some(format!("node {to} cannot be reached")),
+            Some(_) => Ok(successor),
+            None => Err(format!("node {to} cannot be reached")),
         }
     }
 

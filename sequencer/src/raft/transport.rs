@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
-use logstore::id::{LogIndex, NodeId, ShardId, TimeMs};
+use logstore::id::{LogIndex, NodeId, ReplicaId, ShardId, TimeMs};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::{
@@ -12,9 +12,9 @@ use openraft::raft::{
 };
 
 use crate::effect_gate::Hold;
-use crate::raft::acknowledged::AckReport;
 use crate::raft::catch_up::{CatchUpRequest, CatchUpResponse};
 use crate::raft::types::TypeConfig;
+use crate::raft::witness::ReplicaReport;
 
 /// Carries calls to replicas on other nodes. On the receiving node, [`Group`](super::group::Group) handles them.
 pub(crate) trait Transport: Send + Sync + 'static {
@@ -50,9 +50,13 @@ pub(crate) trait Transport: Send + Sync + 'static {
     fn pause_or_resume_effects(&self, at: NodeId, hold: Hold) -> BoxFuture<'static, ()>;
     /// Reads another node's clock. `None` if it does not respond.
     fn read_clock(&self, of: NodeId) -> BoxFuture<'static, Option<TimeMs>>;
-    /// Asks the replica `to` two things: which log entries the node `by` has acknowledged to it, and where its own log
-    /// ends.
-    fn query_acknowledged(&self, to: Replica, by: NodeId) -> RpcFuture<AckReport>;
+    /// Asks a node for the state of its replica of a shard, whatever its generation, and for the log entries that the
+    /// replica `by` has acknowledged to it.
+    fn query_replica(&self, to: Replica, by: ReplicaId) -> RpcFuture<ReplicaReport>;
+    /// The cluster's other nodes, as this node currently knows them, ascending.
+    fn other_nodes(&self) -> Vec<NodeId>;
+    /// Whether another node has asked not to be made leader, for example because its disk is slow.
+    fn avoids_leadership(&self, node: NodeId) -> bool;
     /// Asks another node for the log index up to which it has removed erased data from each shard's files. On failure,
     /// returns the reason why the node could not report.
     fn clean_shards(&self, of: NodeId) -> BoxFuture<'static, Result<ErasedUptoByShard, PendingReason>>;
@@ -62,7 +66,27 @@ pub(crate) trait Transport: Send + Sync + 'static {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Replica {
     pub(crate) node: NodeId,
+    /// The replica's generation. The receiver of a Raft message refuses it if its replica has another generation.
+    pub(crate) generation: u32,
     pub(crate) shard: ShardId,
+}
+
+impl Replica {
+    /// The replica `id` of a shard.
+    pub(crate) const fn new(id: ReplicaId, shard: ShardId) -> Replica {
+        Replica { node: id.node(), generation: id.generation(), shard }
+    }
+
+    /// The target of a call that is not a Raft message, such as a proposal. The node's current replica of the shard
+    /// handles it, whatever its generation.
+    pub(crate) const fn on_node(node: NodeId, shard: ShardId) -> Replica {
+        Replica { node, generation: 0, shard }
+    }
+
+    /// The replica's id in Raft.
+    pub(crate) fn id(self) -> ReplicaId {
+        ReplicaId::new(self.node, self.generation)
+    }
 }
 
 /// The error of a failed call to a peer.

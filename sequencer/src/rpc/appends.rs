@@ -123,7 +123,7 @@ mod tests {
     use crate::rpc::codec::raft::encode_append_result;
     use crate::runtime::Simulation;
 
-    const TARGET_REPLICA: Replica = Replica { node: NodeId(2), shard: ShardId(1) };
+    const TARGET_REPLICA: Replica = Replica::on_node(NodeId(2), ShardId(1));
 
     /// An endless stream of requests, and a count of those consumed.
     fn counted_requests() -> (AppendRequestStream, Arc<AtomicUsize>) {

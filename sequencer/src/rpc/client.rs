@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::{BoxFuture, join, join_all, ready};
+use futures::future::{BoxFuture, ready};
 use futures::{FutureExt, Stream, StreamExt, stream};
-use logstore::id::{NodeId, TimeMs};
+use logstore::id::{NodeId, ReplicaId, TimeMs};
+use parking_lot::Mutex;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::MetadataMap;
@@ -15,20 +17,17 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 
 use super::appends::InFlightWindow;
+use super::connections::Connections;
 use super::dialer::{Dialer, TlsDialer};
-use super::heartbeats::HeartbeatSender;
-use super::node_level::is_from_older_build;
-use super::proposals::ProposalSender;
+use super::identity::write_target_generation;
 use super::raw::RawCodec;
-use super::segments::SegmentSender;
 use super::tls::server_name;
 use super::{
     ACK_QUERY_PATH, APPEND_PATH, CLOCK_QUERY_PATH, CONNECT_TIMEOUT, CONNECTION_WINDOW_BYTES, ClusterIdentity,
-    ELECTION_PATH, ERASURE_PROGRESS_PATH, HELLO_PATH, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, MESSAGE_BYTES_MAX,
-    OPAQUE_REQUEST_PATH, PAUSE_EFFECTS_PATH, STREAM_WINDOW_BYTES, diagnosis,
+    ELECTION_PATH, ERASURE_PROGRESS_PATH, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, MESSAGE_BYTES_MAX,
+    MOVE_BYTES_PER_SECOND, OPAQUE_REQUEST_PATH, PAUSE_EFFECTS_PATH, REPLICA_QUERY_PATH, STREAM_WINDOW_BYTES, diagnosis,
 };
 use crate::effect_gate::Hold;
-use crate::raft::acknowledged::AckReport;
 use crate::raft::catch_up::{CatchUpRequest, CatchUpResponse};
 use crate::raft::transport::{
     AppendRequestStream, AppendResponseStream, ErasedUptoByShard, PendingReason, Replica, RpcFuture, Transport,
@@ -37,7 +36,8 @@ use crate::raft::transport::{
 use crate::raft::types::{
     StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, TypeConfig, VoteRequest, VoteResponse,
 };
-use crate::rpc::codec::acknowledged::{decode_ack_report, encode_ack_query};
+use crate::raft::witness::ReplicaReport;
+use crate::rpc::codec::acknowledged::{decode_ack_report, decode_replica_report, encode_ack_query};
 use crate::rpc::codec::clean_shards::decode_shard_erasure_progress;
 use crate::rpc::codec::hold::encode_hold;
 use crate::rpc::codec::raft::{Append, ElectionRequest, decode_time, decode_transfer_response, decode_vote_response};
@@ -46,19 +46,14 @@ use crate::{Error, Malformed};
 /// Fallback timeout for a call to a peer. It is longer than any timeout that callers set themselves.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The connections to all peers.
+/// Makes calls to the cluster's other nodes.
 pub(crate) struct RpcClient {
-    us: Arc<ClusterIdentity>,
-    ways: BTreeMap<NodeId, PeerConnections>,
-}
-
-/// The connections and streams to one peer.
-struct PeerConnections {
-    bulk: LazyChannel,
-    urgent: LazyChannel,
-    segments: SegmentSender,
-    proposals: ProposalSender,
-    beats: HeartbeatSender,
+    pub(super) us: Arc<ClusterIdentity>,
+    pub(super) ways: Connections,
+    /// Whether each peer avoided leadership when it last reported.
+    pub(super) avoiding_leadership: Mutex<BTreeMap<NodeId, bool>>,
+    /// The rate limit for sending segments to one peer, in bytes per second.
+    segment_rate: Arc<AtomicU64>,
 }
 
 /// A connection that is opened lazily and reconnects as needed.
@@ -68,59 +63,21 @@ pub(super) struct LazyChannel {
     to: NodeId,
     address: String,
     channel: Channel,
+    /// The generation of the replica that calls on this handle are meant for.
+    generation: u32,
 }
 
 impl RpcClient {
     /// Creates the client without connecting.
     pub(crate) fn new(us: &Arc<ClusterIdentity>) -> crate::Result<RpcClient> {
-        let ways = us.other_nodes().map(|other| {
-            let line = || LazyChannel::for_peer(us, other.node, &other.address);
-            let (bulk, urgent, segments) = (line()?, line()?, SegmentSender::new(line()?));
-            let (proposals, beats) = (ProposalSender::new(bulk.clone()), HeartbeatSender::over(urgent.clone()));
-            Ok((other.node, PeerConnections { bulk, urgent, segments, proposals, beats }))
-        });
-        Ok(RpcClient { us: us.clone(), ways: ways.collect::<Result<_, Error>>()? })
+        let segment_rate = Arc::new(AtomicU64::new(MOVE_BYTES_PER_SECOND));
+        let ways = Connections::new(us, &segment_rate)?;
+        Ok(RpcClient { us: us.clone(), ways, avoiding_leadership: Mutex::default(), segment_rate })
     }
 
-    /// Asks every peer whether it accepts this node's identity. A peer that is down may still refuse later.
-    pub(crate) async fn check_accepted_by_peers(&self) -> crate::Result<()> {
-        let greetings = join_all(self.ways.values().map(|way| way.urgent.call(HELLO_PATH, Bytes::new())));
-        let (answers, is_the_only_one) = join(greetings, self.check_no_other_process_has_node_id()).await;
-        for ((node, way), answer) in self.ways.iter().zip(answers) {
-            let Err(status) = answer else { continue };
-            if is_from_older_build(&status) {
-                // This peer still runs an old build because an upgrade skipped it. That must not keep the upgraded
-                // nodes from starting.
-                tracing::warn!(
-                    node = node.0,
-                    "a peer is excluded from the cluster until it is upgraded to a newer build"
-                );
-                continue;
-            }
-            let refused = match is_refusal(&status) {
-                true => Some(status.message().to_string()),
-                false => way.urgent.diagnose_refusal().await,
-            };
-            if let Some(what) = refused {
-                return Err(Error::NotOneOfThem { node: *node, what });
-            }
-            tracing::info!(node = node.0, %status, "a node is not reachable yet");
-        }
-        is_the_only_one
-    }
-
-    /// Checks that no other process runs as this node, by calling the node's own advertised address. Peers would accept
-    /// a node started from a copied data directory, and both it and the original would vote. The copy detects this
-    /// because the original answers the call. A missing response proves nothing, since some networks do not let a node
-    /// reach its own address.
-    async fn check_no_other_process_has_node_id(&self) -> crate::Result<()> {
-        let Some(own) = self.us.nodes().iter().find(|one| one.node == self.us.node()) else { return Ok(()) };
-        match LazyChannel::for_peer(&self.us, own.node, &own.address)?.call(HELLO_PATH, Bytes::new()).await {
-            Ok(life) if life != self.us.process_nonce() => {
-                Err(Error::Twin { node: own.node, address: own.address.clone() })
-            }
-            _ => Ok(()),
-        }
+    /// Limits the rate at which this node sends segments to each peer that is catching up.
+    pub(crate) fn set_move_bytes_per_second(&self, rate: u64) {
+        self.segment_rate.store(rate, Ordering::Relaxed);
     }
 
     /// Sends an opaque request on behalf of a higher layer.
@@ -138,7 +95,7 @@ impl RpcClient {
         decode: fn(&[u8]) -> Result<T, Malformed>,
     ) -> RpcFuture<T> {
         let Some(way) = self.ways.get(&to.node) else { return unknown_node_error(to) };
-        let (line, ask) = (way.urgent.clone(), ask.encode(to.shard));
+        let (line, ask) = (way.urgent.to_replica(to), ask.encode(to.shard));
         async move {
             let answer = line.call(ELECTION_PATH, ask).await.map_err(|status| rpc_error_from_status(to, &status))?;
             decode(&answer).map_err(|malformed| unreachable(to, &format!("{malformed:?}")))
@@ -150,7 +107,7 @@ impl RpcClient {
 impl Transport for RpcClient {
     fn append(&self, to: Replica, requests: AppendRequestStream) -> RpcFuture<AppendResponseStream> {
         let Some(way) = self.ways.get(&to.node) else { return unknown_node_error(to) };
-        let line = way.bulk.clone();
+        let line = way.bulk.to_replica(to);
         async move {
             let window = InFlightWindow::new();
             let answers = line.stream(APPEND_PATH, window.encode_requests(to, requests)).await;
@@ -187,15 +144,31 @@ impl Transport for RpcClient {
         }
     }
 
-    fn query_acknowledged(&self, to: Replica, by: NodeId) -> RpcFuture<AckReport> {
+    fn query_replica(&self, to: Replica, by: ReplicaId) -> RpcFuture<ReplicaReport> {
         let Some(way) = self.ways.get(&to.node) else { return unknown_node_error(to) };
-        let line = way.urgent.clone();
+        let (line, query) = (way.urgent.clone(), encode_ack_query(to.shard, by));
         async move {
-            let answer = line.call(ACK_QUERY_PATH, encode_ack_query(to.shard, by)).await;
-            let answer = answer.map_err(|status| rpc_error_from_status(to, &status))?;
-            decode_ack_report(&answer).map_err(|malformed| unreachable(to, &format!("{malformed:?}")))
+            let report = match line.call(REPLICA_QUERY_PATH, query.clone()).await {
+                // A cluster that still has a node of an older release has only its founders' replicas.
+                Err(status) if status.code() == Code::Unimplemented => {
+                    let founder = |acks| ReplicaReport { acks, generation: Some(0), ..ReplicaReport::default() };
+                    line.call(ACK_QUERY_PATH, query).await.map(|answer| decode_ack_report(&answer).map(founder))
+                }
+                answer => answer.map(|answer| decode_replica_report(&answer)),
+            };
+            let report = report.map_err(|status| rpc_error_from_status(to, &status))?;
+            report.map_err(|malformed| unreachable(to, &format!("{malformed:?}")))
         }
         .boxed()
+    }
+
+    fn other_nodes(&self) -> Vec<NodeId> {
+        let list = self.us.peers().current();
+        list.nodes.iter().map(|one| one.node).filter(|node| *node != self.us.node()).collect()
+    }
+
+    fn avoids_leadership(&self, node: NodeId) -> bool {
+        self.avoiding_leadership.lock().get(&node) == Some(&true)
     }
 
     fn clean_shards(&self, of: NodeId) -> BoxFuture<'static, Result<ErasedUptoByShard, PendingReason>> {
@@ -249,7 +222,7 @@ pub(super) fn rpc_error_from_status(to: Replica, status: &Status) -> crate::raft
 }
 
 impl LazyChannel {
-    fn for_peer(us: &Arc<ClusterIdentity>, to: NodeId, address: &str) -> crate::Result<LazyChannel> {
+    pub(super) fn for_peer(us: &Arc<ClusterIdentity>, to: NodeId, address: &str) -> crate::Result<LazyChannel> {
         let refused = |error: tonic::transport::Error| Error::NodeAddress {
             node: to,
             address: address.to_string(),
@@ -269,11 +242,16 @@ impl LazyChannel {
             Some(tls) => endpoint.connect_with_connector_lazy(TlsDialer { dialer, tls, name: server_name(to) }),
             None => endpoint.connect_with_connector_lazy(dialer),
         };
-        Ok(LazyChannel { us: us.clone(), to, address: address.to_string(), channel })
+        Ok(LazyChannel { us: us.clone(), to, address: address.to_string(), channel, generation: 0 })
+    }
+
+    /// A handle to the same connection, whose calls only the replica `to` accepts.
+    pub(super) fn to_replica(&self, to: Replica) -> LazyChannel {
+        LazyChannel { generation: to.generation, ..self.clone() }
     }
 
     /// Diagnoses why the peer cannot be connected to. Returns a reason only if the cause is permanent.
-    async fn diagnose_refusal(&self) -> Option<String> {
+    pub(super) async fn diagnose_refusal(&self) -> Option<String> {
         diagnosis::diagnose_refusal(&self.address, server_name(self.to), self.us.tls()).await
     }
 
@@ -284,6 +262,7 @@ impl LazyChannel {
     fn request_with_identity<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         self.us.add_identity_headers(self.to, request.metadata_mut());
+        write_target_generation(self.generation, request.metadata_mut());
         request
     }
 
@@ -319,6 +298,7 @@ impl LazyChannel {
             let mut grpc = self.ready().await?;
             let mut metadata = MetadataMap::new();
             let level = self.us.add_identity_headers(self.to, &mut metadata);
+            write_target_generation(self.generation, &mut metadata);
             let mut messages = Request::new(self.us.level().forward_until_level_exceeds(level, messages).boxed());
             *messages.metadata_mut() = metadata;
             let answers = grpc.streaming(messages, PathAndQuery::from_static(path), RawCodec).await?;

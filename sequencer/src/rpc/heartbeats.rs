@@ -49,6 +49,8 @@ struct HeartbeatQueue {
 }
 
 struct QueuedHeartbeat {
+    /// The generation of the target replica.
+    generation: u32,
     append: Append,
     answer: HeartbeatReply,
 }
@@ -63,7 +65,7 @@ impl HeartbeatSender {
     /// Queues a heartbeat for the next frame, replacing any queued one of the same shard.
     pub(super) fn heartbeat(&self, to: Replica, append: Append) -> RpcFuture<StreamAppendResult<TypeConfig>> {
         let (answer, answered) = oneshot::channel();
-        self.waiting.newest.lock().insert(to.shard, QueuedHeartbeat { append, answer });
+        self.waiting.newest.lock().insert(to.shard, QueuedHeartbeat { generation: to.generation, append, answer });
         self.ensure_task_started();
         self.waiting.wake.notify_one();
         async move { answered.await.unwrap_or_else(|_| Err(unreachable(to, "no response to the heartbeat"))) }.boxed()
@@ -155,10 +157,10 @@ impl HeartbeatStream {
     fn assign_heartbeat_numbers(&mut self, beats: BTreeMap<ShardId, QueuedHeartbeat>) -> Vec<Heartbeat> {
         // Forget the callers that have timed out.
         self.in_flight.retain(|_, answer| !answer.is_closed());
-        let mut number = |(shard, QueuedHeartbeat { append, answer })| {
+        let mut number = |(shard, QueuedHeartbeat { generation, append, answer })| {
             self.numbers += 1;
             self.in_flight.insert(self.numbers, answer);
-            Heartbeat { number: self.numbers, shard, append }
+            Heartbeat { number: self.numbers, shard, generation, append }
         };
         beats.into_iter().map(&mut number).collect()
     }

@@ -2,7 +2,10 @@
 //!
 //! Invariants: a call is accepted only if it comes from a node of this cluster, is addressed to this node, and uses a
 //! format level that both nodes support (`node_level.rs`). With TLS, the caller must hold the certificate of the node
-//! that it claims to be. A refusal gives its reason.
+//! that it claims to be. A refusal gives its reason. An unknown caller is refused for good only if its peer list is no
+//! newer than this node's; otherwise it is told to retry.
+
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use logstore::id::{HistoryId, NodeId};
@@ -10,6 +13,7 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Status};
 
 use super::node_level::{FormatLevelHeaders, NodeLevel};
+use super::peer_list::{PeerDirectory, PeerList};
 use super::tls::{PeerTls, is_certificate_of};
 use crate::Level;
 
@@ -17,6 +21,14 @@ const CLUSTER_HEADER: &str = "skein-cluster";
 const SOURCE_NODE_HEADER: &str = "skein-from";
 const TARGET_NODE_HEADER: &str = "skein-to";
 const NODE_KEY_HEADER: &str = "skein-node-key";
+/// The header with the version of the caller's peer list. Absent for version 0.
+const PEER_LIST_VERSION_HEADER: &str = "skein-peers-version";
+/// The header with which a node announces that it has a new address.
+const NEW_ADDRESS_HEADER: &str = "skein-address";
+/// The header with the generation of the replica that a Raft call is meant for. Absent for generation 0.
+const TARGET_GENERATION_HEADER: &str = "skein-generation";
+/// The phrase in the refusal of a removed node. Callers match on it, so it must not change.
+const REMOVED_PHRASE: &str = "was removed from this cluster";
 
 /// A cluster node's id, address and key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,16 +50,21 @@ pub struct Peering {
     pub cluster: HistoryId,
     /// This node.
     pub node: NodeId,
-    /// All nodes of the cluster, including this node. Every shard has a replica on each node.
+    /// The nodes that the cluster had when this node entered it, including this node.
     pub nodes: Vec<ClusterNode>,
     /// The TLS settings between nodes. With `None`, nodes use plaintext and their claimed identities are trusted.
     pub tls: Option<PeerTls>,
 }
 
 /// This node's identity and its list of the cluster's nodes.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct ClusterIdentity {
     peering: Peering,
+    peers: PeerDirectory,
+    /// This node's address, if it differs from the one that the cluster has recorded.
+    new_address: Option<String>,
+    /// Whether this node has stopped serving its peers.
+    has_stopped: AtomicBool,
     /// A random value generated at each process start. It distinguishes this process from another that runs on a copy
     /// of the same data directory.
     life: u128,
@@ -60,7 +77,37 @@ impl ClusterIdentity {
     }
 
     pub(crate) fn with_level(peering: Peering, level: NodeLevel) -> ClusterIdentity {
-        ClusterIdentity { peering, life: rand::random(), level }
+        let peers = PeerDirectory::in_memory(peering.nodes.clone());
+        ClusterIdentity::for_member(peering, level, peers, None)
+    }
+
+    /// The identity of a node whose peers follow `peers`. `new_address` is announced to them with every call.
+    pub(crate) fn for_member(
+        peering: Peering,
+        level: NodeLevel,
+        peers: PeerDirectory,
+        new_address: Option<String>,
+    ) -> ClusterIdentity {
+        let has_stopped = AtomicBool::new(false);
+        ClusterIdentity { peering, peers, new_address, has_stopped, life: rand::random(), level }
+    }
+
+    /// The directory with the cluster's current nodes.
+    pub(crate) fn peers(&self) -> &PeerDirectory {
+        &self.peers
+    }
+
+    /// This node's address, if it differs from the one that the cluster had recorded when this node started.
+    pub(crate) fn new_address(&self) -> Option<&str> {
+        self.new_address.as_deref()
+    }
+
+    pub(super) fn has_stopped(&self) -> bool {
+        self.has_stopped.load(Ordering::Acquire)
+    }
+
+    pub(super) fn mark_stopped(&self) {
+        self.has_stopped.store(true, Ordering::Release);
     }
 
     pub(super) fn level(&self) -> &NodeLevel {
@@ -84,36 +131,63 @@ impl ClusterIdentity {
         self.peering.node
     }
 
-    /// All nodes, this one included.
-    pub(crate) fn nodes(&self) -> &[ClusterNode] {
-        &self.peering.nodes
+    /// This node's entry in its own cluster file.
+    pub(crate) fn own(&self) -> Option<&ClusterNode> {
+        self.peering.nodes.iter().find(|one| one.node == self.node())
     }
 
-    /// The other nodes.
-    pub(crate) fn other_nodes(&self) -> impl Iterator<Item = &ClusterNode> {
-        self.peering.nodes.iter().filter(|other| other.node != self.peering.node)
+    /// The cluster's current nodes, this one included, each with the address at which this node reaches it.
+    pub(crate) fn nodes(&self) -> Vec<ClusterNode> {
+        let list = self.peers.current();
+        let reachable = |one: &ClusterNode| {
+            let announced =
+                if one.node == self.node() { self.new_address.clone() } else { self.peers.announced_address(one) };
+            ClusterNode { address: announced.unwrap_or_else(|| self.recorded_address(&list, one)), ..one.clone() }
+        };
+        list.nodes.iter().map(reachable).collect()
     }
 
-    /// The ids of all nodes.
+    /// The cluster's current nodes, except this one.
+    pub(crate) fn other_nodes(&self) -> impl Iterator<Item = ClusterNode> {
+        self.nodes().into_iter().filter(|other| other.node != self.node())
+    }
+
+    /// The ids of the nodes in this node's cluster file. On a founder, these are the first voters of every shard.
     pub(crate) fn voters(&self) -> Vec<NodeId> {
         self.peering.nodes.iter().map(|one| one.node).collect()
     }
 
-    fn key_of(&self, node: NodeId) -> Option<u128> {
-        self.peering.nodes.iter().find(|one| one.node == node).map(|one| one.key)
+    /// The address that the cluster has recorded for this node.
+    pub(super) fn own_recorded_address(&self) -> Option<String> {
+        let list = self.peers.current();
+        list.node(self.node()).map(|own| self.recorded_address(&list, own))
+    }
+
+    /// The address of a listed node. This node's cluster file takes precedence until that node moves, because the route
+    /// to a node may differ between its peers.
+    fn recorded_address(&self, list: &PeerList, listed: &ClusterNode) -> String {
+        let configured = self.peering.nodes.iter().find(|one| (one.node, one.key) == (listed.node, listed.key));
+        configured.filter(|_| !list.moved.contains(&listed.node)).unwrap_or(listed).address.clone()
     }
 
     /// Adds this node's identity headers to an outgoing call. Returns the format level (version of the stored formats)
     /// that the headers announce.
     pub(super) fn add_identity_headers(&self, to: NodeId, metadata: &mut MetadataMap) -> Level {
         let level = self.level.get();
-        let key = self.key_of(self.node()).unwrap_or_default();
+        let key = self.own().map_or(0, |own| own.key);
         FormatLevelHeaders::write(level, metadata);
         metadata.insert(SOURCE_NODE_HEADER, MetadataValue::from(self.node().0));
         metadata.insert(TARGET_NODE_HEADER, MetadataValue::from(to.0));
         for (name, value) in [(CLUSTER_HEADER, self.peering.cluster.0), (NODE_KEY_HEADER, key)] {
             let hexadecimal = format!("{value:032x}").parse();
             metadata.insert(name, hexadecimal.expect("a hexadecimal number is ASCII, so it is a valid header value"));
+        }
+        let version = self.peers.current().version;
+        if version != 0 {
+            metadata.insert(PEER_LIST_VERSION_HEADER, MetadataValue::from(version));
+        }
+        if let Some(Ok(address)) = self.new_address().map(str::parse) {
+            metadata.insert(NEW_ADDRESS_HEADER, address);
         }
         level
     }
@@ -127,6 +201,7 @@ impl ClusterIdentity {
         let own = self.level.clone();
         let caller = self
             .authenticate_caller(request)
+            .inspect(|from| self.record_announced_address(*from, request.metadata()))
             .and_then(|_| FormatLevelHeaders::read_and_validate(own.get(), request.metadata()));
         async move {
             let caller = caller?;
@@ -135,6 +210,21 @@ impl ClusterIdentity {
                 Status::unavailable(format!("cannot store the raised format level {}: {error}", caller.level))
             })?;
             Ok(caller)
+        }
+    }
+
+    /// Completes when the caller of an accepted request is no longer a member: it was removed, or its data directory
+    /// was replaced.
+    pub(super) fn until_caller_leaves(&self, metadata: &MetadataMap) -> impl Future<Output = ()> + use<> {
+        let from = decimal_header(metadata, SOURCE_NODE_HEADER).map(NodeId).unwrap_or_default();
+        let (key, mut lists) = (hexadecimal_header(metadata, NODE_KEY_HEADER).ok(), self.peers.subscribe());
+        async move { drop(lists.wait_for(|list| list.node(from).map(|one| one.key) != key).await) }
+    }
+
+    fn record_announced_address(&self, from: NodeId, metadata: &MetadataMap) {
+        let address = metadata.get(NEW_ADDRESS_HEADER).and_then(|value| value.to_str().ok());
+        if let Some(peer) = self.peers.current().node(from).filter(|_| from != self.node()) {
+            self.peers.record_announced_address(peer, address);
         }
     }
 
@@ -169,14 +259,41 @@ impl ClusterIdentity {
         if to != self.node() {
             return Err(Status::failed_precondition(format!("this is node {}, not node {to}", self.node())));
         }
-        match self.key_of(from) {
-            None => Err(Status::permission_denied(format!("node {from} is not a member of this cluster"))),
-            Some(key) if key != hexadecimal_header(metadata, NODE_KEY_HEADER)? => Err(Status::permission_denied(
-                format!("node {from} is registered in this cluster with a different data directory"),
-            )),
-            Some(_) => Ok(from),
-        }
+        self.check_membership(from, metadata).map(|()| from)
     }
+
+    /// Checks that the peer list has the caller, with the caller's key.
+    fn check_membership(&self, from: NodeId, metadata: &MetadataMap) -> Result<(), Status> {
+        let list = self.peers.current();
+        let refusal = match list.node(from) {
+            Some(listed) if listed.key == hexadecimal_header(metadata, NODE_KEY_HEADER)? => return Ok(()),
+            _ if list.removed.contains(&from) => REMOVED_PHRASE,
+            _ if decimal_header(metadata, PEER_LIST_VERSION_HEADER).is_ok_and(|version| version > list.version) => {
+                let what = format!("node {} has not yet learned that node {from} has joined", self.node());
+                return Err(Status::unavailable(what));
+            }
+            Some(_) => "is registered in this cluster with a different data directory",
+            None => "is not a member of this cluster",
+        };
+        Err(Status::permission_denied(format!("node {from} {refusal}")))
+    }
+}
+
+/// Whether a peer refused a call because the caller was removed from the cluster.
+pub(super) fn is_refusal_as_removed(status: &Status) -> bool {
+    status.code() == tonic::Code::PermissionDenied && status.message().contains(REMOVED_PHRASE)
+}
+
+/// Names the generation of the replica that a Raft call is meant for.
+pub(super) fn write_target_generation(generation: u32, metadata: &mut MetadataMap) {
+    if generation != 0 {
+        metadata.insert(TARGET_GENERATION_HEADER, MetadataValue::from(generation));
+    }
+}
+
+/// The generation of the replica that a Raft call is meant for. `None` if the header is not a number.
+pub(super) fn read_target_generation(headers: &tonic::codegen::http::HeaderMap) -> Option<u32> {
+    headers.get(TARGET_GENERATION_HEADER).map_or(Some(0), |value| value.to_str().ok()?.parse().ok())
 }
 
 fn decimal_header(metadata: &MetadataMap, name: &'static str) -> Result<u64, Status> {

@@ -12,7 +12,9 @@
 //! node still serves the node list to members, because a member may have been down when the last node joined.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
 use logstore::id::NodeId;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
@@ -21,7 +23,7 @@ use tokio::sync::Notify;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Request, Status};
+use tonic::{Code, Request, Response, Status};
 
 use super::client::is_refusal;
 use super::node_level::FormatLevelHeaders;
@@ -142,7 +144,7 @@ pub async fn assign_node_ids(
 /// The reason why a join request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JoinError {
-    /// The node is down or did not respond. A retry may succeed.
+    /// The node is down, did not respond, or cannot admit a node yet. A retry may succeed.
     Unreachable(String),
     /// The node refused, for this reason.
     Refused(String),
@@ -155,23 +157,35 @@ pub async fn request_node_id(
     who: &JoinRequest,
     tls: Option<&PeerTls>,
 ) -> std::result::Result<Register, JoinError> {
+    let answer = call_as_stranger(address, tls, JOIN_PATH, who.encode(), CONNECT_TIMEOUT * 3).await?;
+    let answer = answer.ok_or_else(|| JoinError::Refused(format!("{address} is not the cluster port of a node")))?;
+    let undecodable = || JoinError::Refused("cannot decode the response to the join request".to_string());
+    let level = FormatLevelHeaders::read_response_level(answer.metadata()).map_err(|_| undecodable())?;
+    Ok(Register { level, ..Register::decode(answer.get_ref()).map_err(|_| undecodable())? })
+}
+
+/// Calls the node at `address` before this node is a member of its cluster. `None` if that node does not offer the call.
+pub(super) async fn call_as_stranger(
+    address: &str,
+    tls: Option<&PeerTls>,
+    path: &'static str,
+    message: Bytes,
+    timeout: Duration,
+) -> std::result::Result<Option<Response<Bytes>>, JoinError> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host.trim_matches(['[', ']']));
     let name = ServerName::try_from(host.to_string())
-        .map_err(|_| join_refused_error(format!("{host:?} is not a valid host name or IP address")))?;
-    let channel = connect(address, host, tls).map_err(|error| join_refused_error(error.to_string()))?;
-    let answered = tokio::time::timeout(CONNECT_TIMEOUT * 3, send_join_request(channel, who)).await;
+        .map_err(|_| JoinError::Refused(format!("{host:?} is not a valid host name or IP address")))?;
+    let channel = connect(address, host, tls).map_err(|error| JoinError::Refused(error.to_string()))?;
+    let answered = tokio::time::timeout(timeout, send(channel, path, message)).await;
     match answered.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer to the join request"))) {
-        Ok(register) => Ok(register),
-        Err(status) if is_refusal(&status) => Err(join_refused_error(status.message().to_string())),
+        Ok(answer) => Ok(Some(answer)),
+        Err(status) if status.code() == Code::Unimplemented => Ok(None),
+        Err(status) if is_refusal(&status) => Err(JoinError::Refused(status.message().to_string())),
         Err(status) => match diagnosis::diagnose_refusal(address, name, tls).await {
-            Some(why) => Err(join_refused_error(why)),
+            Some(why) => Err(JoinError::Refused(why)),
             None => Err(JoinError::Unreachable(status.message().to_string())),
         },
     }
-}
-
-fn join_refused_error(what: String) -> JoinError {
-    JoinError::Refused(what)
 }
 
 fn connect(address: &str, host: &str, tls: Option<&PeerTls>) -> std::result::Result<Channel, tonic::transport::Error> {
@@ -182,16 +196,10 @@ fn connect(address: &str, host: &str, tls: Option<&PeerTls>) -> std::result::Res
     Ok(endpoint.connect_timeout(CONNECT_TIMEOUT).connect_lazy())
 }
 
-async fn send_join_request(channel: Channel, who: &JoinRequest) -> std::result::Result<Register, Status> {
+async fn send(channel: Channel, path: &'static str, message: Bytes) -> std::result::Result<Response<Bytes>, Status> {
     let mut grpc = Grpc::new(channel).max_decoding_message_size(JOIN_RESPONSE_BYTES_MAX);
     grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-    let mut request = Request::new(who.encode());
+    let mut request = Request::new(message);
     FormatLevelHeaders::write(Level::FIRST, request.metadata_mut());
-    let answer = grpc.unary(request, PathAndQuery::from_static(JOIN_PATH), RawCodec).await?;
-    let level = FormatLevelHeaders::read_response_level(answer.metadata())?;
-    let register = Register::decode(&answer.into_inner());
-    Ok(Register {
-        level,
-        ..register.map_err(|_| Status::failed_precondition("cannot decode the response to the join request"))?
-    })
+    grpc.unary(request, PathAndQuery::from_static(path), RawCodec).await
 }

@@ -4,7 +4,8 @@
 //!   connection   carries                                            stream or call
 //!   bulk         entries, proposals and their responses             one stream per shard, one for all proposals
 //!                requests of higher layers                          calls
-//!   urgent       votes, leadership transfers, heartbeats, time      calls, one stream for all shards' heartbeats
+//!   urgent       votes, leadership transfers, heartbeats, time,     calls, one stream for all shards' heartbeats
+//!                peer lists
 //!   segments     catch-up data for replicas that are far behind     calls, one at a time
 //! ```
 //!
@@ -14,13 +15,16 @@
 //! - Messages are bounded in size and in number.
 //! - Every call has a deadline, and a connection is closed if the peer stops sending or reading.
 //! - A caller that is not a node of this cluster is refused before any of its payload is read.
+//! - A Raft message names its target replica. A node that runs another replica of the shard, or none, refuses it.
 //! - With TLS, each end verifies the other's node id from its certificate ([`tls`]).
 
+mod admission;
 mod appends;
 mod batching;
 mod client;
 mod coalescing;
 pub(crate) mod codec;
+mod connections;
 mod diagnosis;
 mod dialer;
 mod heartbeats;
@@ -28,18 +32,22 @@ mod identity;
 mod join;
 mod node_level;
 mod node_list;
+mod peer_list;
 mod proposals;
 mod raw;
 mod replicas;
 mod requests;
 mod segments;
 mod server;
+mod status;
 #[cfg(test)]
 mod tests;
 mod tls;
 
 use std::time::Duration;
 
+pub use admission::{Admission, Joined, request_join};
+pub(crate) use admission::{JoinCall, JoinHandler};
 pub(crate) use client::RpcClient;
 pub(crate) use identity::ClusterIdentity;
 pub use identity::{ClusterNode, Peering};
@@ -47,9 +55,12 @@ pub(crate) use join::NodeIdAllocator;
 pub use join::{JoinError, assign_node_ids, request_node_id};
 pub use node_level::NodeLevel;
 pub use node_list::{JoinRequest, Register};
+pub(crate) use peer_list::PeerDirectory;
+pub use peer_list::{PeerList, StorePeers};
 pub(crate) use replicas::{ProposalHandler, Replicas};
 pub use requests::Answers;
 pub(crate) use requests::RequestHandler;
+pub use segments::MOVE_BYTES_PER_SECOND;
 pub(crate) use server::RpcServer;
 pub use tls::PeerTls;
 
@@ -72,6 +83,9 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 const HELLO_PATH: &str = "/skein.Peer/Hello";
 const PAUSE_EFFECTS_PATH: &str = "/skein.Peer/Hold";
 const JOIN_PATH: &str = "/skein.Peer/Join";
+const ADMISSION_PATH: &str = "/skein.Peer/Admit";
+const STATUS_PATH: &str = "/skein.Peer/Status";
+const REPLICA_QUERY_PATH: &str = "/skein.Peer/Replica";
 const APPEND_PATH: &str = "/skein.Peer/Append";
 const ELECTION_PATH: &str = "/skein.Peer/Ask";
 const CLOCK_QUERY_PATH: &str = "/skein.Peer/Time";

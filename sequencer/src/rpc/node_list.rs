@@ -68,7 +68,7 @@ impl Register {
         }
         if self.is_complete() {
             let what = "the cluster already has all of its nodes";
-            return Err(format!("{what} ({}): adding a node to a running cluster is not supported", self.wanted));
+            return Err(format!("{what} ({}): to add a node, first run `skein cluster upgrade`", self.wanted));
         }
         if let Some(there) = self.nodes.iter().find(|one| one.address == who.address) {
             return Err(format!(
@@ -157,7 +157,7 @@ mod tests {
         let before = register.clone();
         for late in [join_request(7, "d:1"), join_request(8, "d:1")] {
             let refused = register.assign_id(&late, |_| true).unwrap_err();
-            assert!(refused.contains("is not supported"), "{refused}");
+            assert!(refused.contains("first run `skein cluster upgrade`"), "{refused}");
         }
         assert_eq!(register, before);
     }

@@ -3,21 +3,21 @@
 //! Invariants: a replica answers Raft calls as soon as its Raft group is running, because elections depend on those
 //! calls. It accepts forwarded proposals once its proposer has started, and passes them on in arrival order.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use hashbrown::HashMap;
 use logstore::Journal;
-use logstore::id::{LogIndex, NodeId, ShardId};
-use parking_lot::RwLock;
+use logstore::id::{LogIndex, ReplicaId, ShardId};
+use parking_lot::{Mutex, RwLock};
 
 use crate::Malformed;
 use crate::effect_gate::CrossShardDeliveryGate;
-use crate::raft::acknowledged::AckReport;
 use crate::raft::group::Group;
-use crate::raft::lost_entries::{last_log_position, newest_term_in_log};
 use crate::raft::transport::ErasedUptoByShard;
+use crate::raft::witness::ReplicaReport;
 
 /// The local replicas, by shard. Cheap to clone.
 #[derive(Clone, Default)]
@@ -26,6 +26,8 @@ pub(crate) struct Replicas {
     /// The journal that holds the Raft logs of the local replicas. `None` on a standalone node.
     journal: Option<Journal>,
     effect_gate: Arc<CrossShardDeliveryGate>,
+    /// The reasons for which this node avoids leading any shard.
+    vetoes: Arc<Mutex<BTreeSet<&'static str>>>,
 }
 
 struct LocalReplica {
@@ -57,7 +59,28 @@ impl Replicas {
 
     /// Registers a replica whose Raft group has started.
     pub(crate) fn register_group(&self, group: Group) {
+        let vetoes = self.vetoes.lock();
+        group.set_leadership_veto(!vetoes.is_empty());
         self.by_shard.write().insert(group.shard(), LocalReplica { group, leader: None });
+    }
+
+    /// Unregisters one replica.
+    pub(crate) fn unregister(&self, shard: ShardId) {
+        self.by_shard.write().remove(&shard);
+    }
+
+    /// Adds or removes a reason for which this node avoids leading any shard.
+    pub(crate) fn avoid_leadership(&self, reason: &'static str, applies: bool) {
+        let mut vetoes = self.vetoes.lock();
+        let has_changed = if applies { vetoes.insert(reason) } else { vetoes.remove(reason) };
+        if has_changed {
+            self.by_shard.read().values().for_each(|replica| replica.group.set_leadership_veto(!vetoes.is_empty()));
+        }
+    }
+
+    /// The reasons for which this node avoids leading any shard.
+    pub(crate) fn leadership_vetoes(&self) -> Vec<&'static str> {
+        self.vetoes.lock().iter().copied().collect()
     }
 
     /// Lets a replica accept forwarded proposals.
@@ -77,12 +100,18 @@ impl Replicas {
         self.by_shard.read().get(&shard).map(|replica| replica.group.clone())
     }
 
-    /// Reports the position of the local log. If the local replica is running, also reports which log entries the node
-    /// `by` has acknowledged to it.
-    pub(crate) fn ack_report(&self, shard: ShardId, by: NodeId) -> AckReport {
-        let of_you = self.group(shard).map(|group| group.acknowledged_by(by)).unwrap_or_default();
-        let log = self.journal.as_ref().map(|journal| journal.shard_log(shard)).unwrap_or_default();
-        AckReport { of_you, term: newest_term_in_log(&log), own: last_log_position(&log) }
+    /// The Raft group that a Raft message is meant for. `None` unless this node runs the replica of that generation.
+    pub(crate) fn addressed_group(&self, shard: ShardId, generation: u32) -> Option<Group> {
+        self.group(shard).filter(|group| group.replica().generation() == generation)
+    }
+
+    /// Reports on the local replica of a shard, whether it runs or not, to the replica `by`.
+    pub(crate) async fn report(&self, shard: ShardId, by: ReplicaId) -> crate::Result<ReplicaReport> {
+        match (&self.journal, self.group(shard)) {
+            (Some(journal), Some(group)) => Ok(ReplicaReport::of_running(&group, journal, by)),
+            (Some(journal), None) => ReplicaReport::of_stored(journal, shard).await,
+            (None, _) => Ok(ReplicaReport::default()),
+        }
     }
 
     /// For each replica, the log index up to which erased data has been removed from its files. Replicas that are still

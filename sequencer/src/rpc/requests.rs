@@ -8,21 +8,35 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use tonic::Status;
 
+use super::JoinHandler;
+
 /// A handler that returns a response or a human-readable error.
 pub type Answers = dyn Fn(Bytes) -> BoxFuture<'static, Result<Bytes, String>> + Send + Sync;
 
-/// Holds the handler for requests from other nodes. Cheap to clone.
+/// Holds the handlers for requests from other nodes, and from nodes that want to join. Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct RequestHandler(Arc<OnceLock<Box<Answers>>>);
+pub(crate) struct RequestHandler {
+    answers: Arc<OnceLock<Box<Answers>>>,
+    joins: Arc<OnceLock<Box<JoinHandler>>>,
+}
 
 impl RequestHandler {
     /// Installs the handler. Only the first call has an effect.
     pub(crate) fn set_handler(&self, answers: Box<Answers>) {
-        let _ = self.0.set(answers);
+        let _ = self.answers.set(answers);
+    }
+
+    /// Installs the handler for requests to join the running cluster. Only the first call has an effect.
+    pub(crate) fn set_join_handler(&self, handler: Box<JoinHandler>) {
+        let _ = self.joins.set(handler);
+    }
+
+    pub(super) fn join_handler(&self) -> Option<&JoinHandler> {
+        self.joins.get().map(|handler| &**handler)
     }
 
     pub(super) async fn handle(&self, question: Bytes) -> Result<Bytes, Status> {
-        let answers = self.0.get().ok_or_else(|| Status::unavailable("the node is starting"))?;
+        let answers = self.answers.get().ok_or_else(|| Status::unavailable("the node is starting"))?;
         answers(question).await.map_err(Status::aborted)
     }
 }

@@ -6,6 +6,7 @@
 //! work.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -17,28 +18,30 @@ use crate::raft::catch_up::{CatchUpRequest, CatchUpResponse};
 use crate::raft::transport::{Replica, RpcFuture, unreachable};
 use crate::rpc::codec::catch_up::{decode_catch_up_response, encode_catch_up_request};
 
-/// Rate limit for sending segments to one peer. It is a fraction of a disk's write throughput, because other work needs
-/// the disk too.
-const SEGMENT_BYTES_PER_SECOND_MAX: u32 = 64 << 20;
+/// The default rate limit for sending segments to one peer, in bytes per second. It is a fraction of a disk's write
+/// throughput, because other work needs the disk too.
+pub const MOVE_BYTES_PER_SECOND: u64 = 64 << 20;
 
 /// The segment sender for one peer.
 #[derive(Clone)]
 pub(super) struct SegmentSender {
     line: LazyChannel,
     turn: Arc<Mutex<()>>,
+    bytes_per_second: Arc<AtomicU64>,
 }
 
 impl SegmentSender {
-    pub(super) fn new(line: LazyChannel) -> SegmentSender {
-        SegmentSender { line, turn: Arc::default() }
+    pub(super) fn new(line: LazyChannel, bytes_per_second: Arc<AtomicU64>) -> SegmentSender {
+        SegmentSender { line, turn: Arc::default(), bytes_per_second }
     }
 
     pub(super) fn catch_up(&self, to: Replica, sent: CatchUpRequest) -> RpcFuture<CatchUpResponse> {
-        let SegmentSender { line, turn } = self.clone();
+        let (line, turn) = (self.line.to_replica(to), self.turn.clone());
+        let bytes_per_second = self.bytes_per_second.load(Ordering::Relaxed).max(1);
         async move {
             let message = encode_catch_up_request(to.shard, &sent);
             let _turn = turn.lock().await;
-            tokio::time::sleep(Duration::from_secs(1) * message.len() as u32 / SEGMENT_BYTES_PER_SECOND_MAX).await;
+            tokio::time::sleep(Duration::from_secs_f64(message.len() as f64 / bytes_per_second as f64)).await;
             let answer =
                 line.call(SEGMENTS_PATH, message).await.map_err(|status| rpc_error_from_status(to, &status))?;
             decode_catch_up_response(&answer).map_err(|malformed| unreachable(to, &format!("{malformed:?}")))

@@ -22,23 +22,27 @@ use tonic::server::{Grpc, NamedService, StreamingService, UnaryService};
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::admission::handle_admission;
 use super::batching::batched;
 use super::coalescing::CoalescingSocket;
+use super::identity::read_target_generation;
 use super::node_level::FormatLevelHeaders;
 use super::proposals::PROPOSALS_IN_FLIGHT_MAX;
 use super::raw::RawCodec;
 use super::{
-    ACK_QUERY_PATH, APPEND_PATH, CLOCK_QUERY_PATH, CONNECTION_WINDOW_BYTES, ClusterIdentity, ELECTION_PATH,
-    ERASURE_PROGRESS_PATH, HEARTBEATS_PATH, HELLO_PATH, JOIN_PATH, JoinRequest, KEEP_ALIVE_INTERVAL,
+    ACK_QUERY_PATH, ADMISSION_PATH, APPEND_PATH, CLOCK_QUERY_PATH, CONNECTION_WINDOW_BYTES, ClusterIdentity,
+    ELECTION_PATH, ERASURE_PROGRESS_PATH, HEARTBEATS_PATH, HELLO_PATH, JOIN_PATH, JoinRequest, KEEP_ALIVE_INTERVAL,
     KEEP_ALIVE_TIMEOUT, MESSAGE_BYTES_MAX, NodeIdAllocator, OPAQUE_REQUEST_PATH, PAUSE_EFFECTS_PATH, PROPOSALS_PATH,
-    RequestHandler, SEGMENTS_PATH, STREAM_WINDOW_BYTES,
+    REPLICA_QUERY_PATH, RequestHandler, SEGMENTS_PATH, STATUS_PATH, STREAM_WINDOW_BYTES,
 };
 use crate::raft::group::Group;
+use crate::raft::witness::ReplicaReport;
 use crate::rpc::Replicas;
-use crate::rpc::codec::acknowledged::{decode_ack_query, encode_ack_report};
+use crate::rpc::codec::acknowledged::{decode_ack_query, encode_ack_report, encode_replica_report};
 use crate::rpc::codec::catch_up::{decode_catch_up_request, encode_catch_up_response};
 use crate::rpc::codec::clean_shards::encode_shard_erasure_progress;
 use crate::rpc::codec::hold::decode_effect_pause_request;
+use crate::rpc::codec::peers::{decode_peer_list, encode_node_status};
 use crate::rpc::codec::proposals::{ProposalFrame, ResponseFrame, decode_proposals, encode_proposal_answers};
 use crate::rpc::codec::raft::{
     Append, ElectionRequest, Heartbeat, HeartbeatResponse, decode_append, decode_heartbeats, encode_append_result,
@@ -62,6 +66,7 @@ type MessageStream = BoxStream<'static, Result<Bytes, Status>>;
 
 /// The running server. It serves peers until it is stopped or dropped.
 pub(crate) struct RpcServer {
+    us: Arc<ClusterIdentity>,
     stop: watch::Sender<bool>,
     task: JoinHandle<()>,
 }
@@ -77,13 +82,21 @@ impl RpcServer {
         clock: Arc<dyn Clock>,
     ) -> RpcServer {
         let (stop, stopping) = watch::channel(false);
-        let called = PeerService { us, replicas, questions, places, clock, stopping: stopping.clone() };
+        let called = PeerService {
+            us: us.clone(),
+            replicas,
+            questions,
+            places,
+            clock,
+            stopping: stopping.clone(),
+            target_generation: None,
+        };
         let task = tokio::spawn(async move {
             if let Err(error) = serve(listener, called, stopping).await {
                 tracing::error!(%error, "the listener for other nodes has stopped");
             }
         });
-        RpcServer { stop, task }
+        RpcServer { us, stop, task }
     }
 
     /// Ends every stream and closes every connection, so that peers have to reconnect.
@@ -99,6 +112,7 @@ impl RpcServer {
 
 impl Drop for RpcServer {
     fn drop(&mut self) {
+        self.us.mark_stopped();
         self.stop.send_replace(true);
         self.task.abort();
     }
@@ -141,6 +155,8 @@ struct PeerService {
     /// This node's system clock, not adjusted towards the median of all nodes' clocks.
     clock: Arc<dyn Clock>,
     stopping: watch::Receiver<bool>,
+    /// The generation of the replica that the current call is meant for. Each call is handled by its own clone.
+    target_generation: Option<u32>,
 }
 
 impl NamedService for PeerService {
@@ -157,7 +173,7 @@ impl Service<http::Request<Body>> for PeerService {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let called = self.clone();
+        let called = PeerService { target_generation: read_target_generation(request.headers()), ..self.clone() };
         let mut grpc = Grpc::new(RawCodec)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -178,6 +194,11 @@ impl Service<http::Request<Body>> for PeerService {
                     grpc.unary(UnaryHandler(called, PeerService::handle_pause_effects), request).await
                 }
                 JOIN_PATH => grpc.unary(JoinHandler(called), request).await,
+                ADMISSION_PATH => grpc.unary(AdmissionHandler(called), request).await,
+                STATUS_PATH => grpc.unary(UnaryHandler(called, PeerService::handle_status), request).await,
+                REPLICA_QUERY_PATH => {
+                    grpc.unary(UnaryHandler(called, PeerService::handle_replica_query), request).await
+                }
                 HELLO_PATH => grpc.unary(UnaryHandler(called, PeerService::handle_hello), request).await,
                 _ => Status::unimplemented("unknown node-to-node method").into_http(),
             })
@@ -200,13 +221,14 @@ where
 
     fn call(&mut self, request: Request<Streaming<Bytes>>) -> Self::Future {
         let (called, take, admitted) = (self.0.clone(), self.1, self.0.us.admit(&request));
+        let caller_leaves = self.0.us.until_caller_leaves(request.metadata());
         async move {
             let caller = admitted
                 .await
                 .inspect_err(|refused| tracing::warn!(%refused, "rejected a stream from another node"))?;
             let (level, stopping) = (called.us.level().clone(), called.stopping.clone());
             let answers = level.forward_until_level_exceeds(caller.known, take(called, request.into_inner()).await?);
-            Ok(Response::new(answers.take_until(wait_for_stop(stopping)).boxed()))
+            Ok(Response::new(answers.take_until(wait_for_stop(stopping)).take_until(caller_leaves).boxed()))
         }
         .boxed()
     }
@@ -233,6 +255,19 @@ impl UnaryService<Bytes> for JoinHandler {
     }
 }
 
+/// Handles requests to join the running cluster, whose callers are not members yet.
+struct AdmissionHandler(PeerService);
+
+impl UnaryService<Bytes> for AdmissionHandler {
+    type Response = Bytes;
+    type Future = BoxFuture<'static, Result<Response<Bytes>, Status>>;
+
+    fn call(&mut self, request: Request<Bytes>) -> Self::Future {
+        let (us, handlers) = (self.0.us.clone(), self.0.questions.clone());
+        async move { handle_admission(&us, &handlers, request).await.map(Response::new) }.boxed()
+    }
+}
+
 /// Adapts a unary handler to tonic, and authenticates the caller.
 struct UnaryHandler<F>(PeerService, F);
 
@@ -255,10 +290,14 @@ where
 }
 
 impl PeerService {
+    /// The Raft group that the current call is meant for.
     fn group(&self, shard: ShardId) -> Result<Group, Status> {
-        self.replicas
-            .group(shard)
-            .ok_or_else(|| Status::unavailable(format!("shard {shard} is not on this node, or is not open yet")))
+        let group = self.target_generation.and_then(|generation| self.replicas.addressed_group(shard, generation));
+        group.ok_or_else(|| {
+            Status::unavailable(format!(
+                "the addressed replica of shard {shard} is not on this node, or is not open yet"
+            ))
+        })
     }
 
     /// Handles a stream of Raft appends for one shard. The first message identifies the shard.
@@ -294,6 +333,12 @@ impl PeerService {
     /// that uses this node's id.
     async fn handle_hello(self, _: Bytes) -> Result<Bytes, Status> {
         Ok(self.us.process_nonce())
+    }
+
+    /// Adopts the caller's peer list if it is newer, and answers with this node's list and leadership veto.
+    async fn handle_status(self, bytes: Bytes) -> Result<Bytes, Status> {
+        self.us.peers().adopt(decode_peer_list(&bytes).map_err(|wrong| malformed_status(&wrong))?).await;
+        Ok(encode_node_status(&self.us.peers().current(), !self.replicas.leadership_vetoes().is_empty()))
     }
 
     async fn handle_clock_query(self, _: Bytes) -> Result<Bytes, Status> {
@@ -339,9 +384,18 @@ impl PeerService {
     /// Tells a starting peer which log entries that peer had acknowledged to this node, and where this node's log ends.
     /// This query is answered even before the local shards start, because nodes that start together wait for each
     /// other's responses.
+    async fn handle_replica_query(self, bytes: Bytes) -> Result<Bytes, Status> {
+        Ok(encode_replica_report(&self.report_on_replica(&bytes).await?))
+    }
+
+    /// Like `handle_replica_query`, for a peer of a release before format level 5.
     async fn handle_ack_query(self, bytes: Bytes) -> Result<Bytes, Status> {
-        let (shard, by) = decode_ack_query(&bytes).map_err(|wrong| malformed_status(&wrong))?;
-        Ok(encode_ack_report(self.replicas.ack_report(shard, by)))
+        Ok(encode_ack_report(self.report_on_replica(&bytes).await?.acks))
+    }
+
+    async fn report_on_replica(&self, query: &Bytes) -> Result<ReplicaReport, Status> {
+        let (shard, by) = decode_ack_query(query).map_err(|wrong| malformed_status(&wrong))?;
+        self.replicas.report(shard, by).await.map_err(unavailable_status)
     }
 
     /// Handles a leader's offer of segment files, or a chunk of such a file, for a local replica that is catching up.
@@ -379,8 +433,8 @@ impl PeerService {
 }
 
 impl Replicas {
-    async fn answer_heartbeat(self, Heartbeat { number, shard, append }: Heartbeat) -> HeartbeatResponse {
-        let appended = match self.group(shard) {
+    async fn answer_heartbeat(self, Heartbeat { number, shard, generation, append }: Heartbeat) -> HeartbeatResponse {
+        let appended = match self.addressed_group(shard, generation) {
             Some(group) => group.receive_heartbeat(append).await,
             None => None,
         };

@@ -26,6 +26,8 @@ use crate::{Error, Result};
 
 /// Maximum handshakes in progress on one port. Each ends within [`CONNECT_TIMEOUT`].
 const HANDSHAKES_MAX: usize = 1024;
+/// The highest node id with which a certificate can join a running cluster.
+const CERTIFIED_NODE_MAX: u64 = 9_999;
 
 /// A node's certificate and key, and the CA that it trusts. Clones share them, so replacing the certificates affects
 /// every clone.
@@ -197,6 +199,12 @@ impl std::fmt::Debug for PeerTls {
 pub(super) fn is_certificate_of(certificate: &CertificateDer<'_>, node: NodeId) -> bool {
     let parsed = ParsedCertificate::try_from(certificate);
     parsed.is_ok_and(|parsed| verify_server_name(&parsed, &server_name(node)).is_ok())
+}
+
+/// The node that `certificate` was issued to. rustls can check a name but not list the names, so each id is tried.
+pub(super) fn node_of_certificate(certificate: &CertificateDer<'_>) -> Option<NodeId> {
+    let parsed = ParsedCertificate::try_from(certificate).ok()?;
+    (1..=CERTIFIED_NODE_MAX).map(NodeId).find(|node| verify_server_name(&parsed, &server_name(*node)).is_ok())
 }
 
 /// The server name for which a node's certificate must be valid.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use logstore::id::NodeId;
 
-use super::Shard;
+use super::{Sequencer, Shard};
 use crate::raft::group::Group;
 use crate::runtime::{self, Instant};
 use crate::{Command, Error, ProposalError, Result};
@@ -16,6 +16,19 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A replica that has had no contact with its leader (or, as leader, with a majority) for this long counts as
 /// partitioned. Most elections finish sooner.
 pub(super) const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Sequencer {
+    /// Adds or removes a reason for which this node avoids leadership, such as a slow disk. While there is any, the node
+    /// hands over the shards that it leads, and leads a shard only if no other node can.
+    pub fn avoid_leadership(&self, reason: &'static str, applies: bool) {
+        self.running.lock().replicas.avoid_leadership(reason, applies);
+    }
+
+    /// The reasons for which this node currently avoids leadership.
+    pub fn leadership_vetoes(&self) -> Vec<&'static str> {
+        self.running.lock().replicas.leadership_vetoes()
+    }
+}
 
 impl Shard {
     /// The shard's leader, as far as this node knows.

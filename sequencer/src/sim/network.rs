@@ -11,12 +11,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
-use logstore::id::{NodeId, ShardId, TimeMs};
+use logstore::id::{NodeId, ReplicaId, ShardId, TimeMs};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::effect_gate::Hold;
-use crate::raft::acknowledged::AckReport;
 use crate::raft::catch_up::{self, CatchUpResponse};
 use crate::raft::group::Group;
 use crate::raft::transport::{
@@ -27,6 +26,7 @@ use crate::raft::types::{
     AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, TypeConfig, VoteRequest,
     VoteResponse,
 };
+use crate::raft::witness::ReplicaReport;
 use crate::rpc::Replicas;
 use crate::rpc::codec::Forwarded;
 use crate::runtime::{self, Machine, Simulation};
@@ -39,6 +39,10 @@ const APPENDS_IN_FLIGHT_MAX: usize = 4;
 #[derive(Default)]
 pub(crate) struct Net {
     lives: Mutex<BTreeMap<NodeId, ConnectedNode>>,
+    /// The nodes that have ever been powered on.
+    known: Mutex<BTreeSet<NodeId>>,
+    /// The nodes that were removed from the cluster.
+    pub(crate) removed: Mutex<BTreeSet<NodeId>>,
     /// The directed links that drop everything.
     pub(crate) cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
     /// Nodes that ignore requests to pause the delivery of messages between shards, as nodes of the first Skein release
@@ -61,6 +65,7 @@ struct ConnectedNode {
 impl Net {
     /// Makes a node reachable.
     pub(crate) fn connect_node(&self, node: NodeId, replicas: Replicas, clock: Arc<dyn Clock>) {
+        self.known.lock().insert(node);
         self.lives.lock().insert(node, ConnectedNode { replicas, clock, connected: watch::channel(()).0 });
     }
 
@@ -120,7 +125,7 @@ impl SimulatedTransport {
         self.net.transmit(self.from, to).await?;
         self.net
             .replicas(to)?
-            .group(to.shard)
+            .addressed_group(to.shard, to.generation)
             .ok_or_else(|| unreachable(to, "the node has not started this replica yet"))
     }
 
@@ -249,18 +254,28 @@ impl Transport for SimulatedTransport {
         self.round_trip(to, async move |group: Group| group.receive_transfer(request).await)
     }
 
-    fn query_acknowledged(&self, to: Replica, by: NodeId) -> RpcFuture<AckReport> {
+    fn other_nodes(&self) -> Vec<NodeId> {
+        let (known, removed) = (self.net.known.lock(), self.net.removed.lock());
+        known.difference(&removed).copied().filter(|node| *node != self.from).collect()
+    }
+
+    fn avoids_leadership(&self, node: NodeId) -> bool {
+        self.net.lives.lock().get(&node).is_some_and(|life| !life.replicas.leadership_vetoes().is_empty())
+    }
+
+    fn query_replica(&self, to: Replica, by: ReplicaId) -> RpcFuture<ReplicaReport> {
         let wires = self.clone();
         let asked = async move {
             wires.net.transmit(wires.from, to).await?;
-            let remembered = wires.net.replicas(to)?.ack_report(to.shard, by);
-            wires.deliver_response(to).await.map(|()| remembered)
+            let replicas = wires.net.replicas(to)?;
+            let report = replicas.report(to.shard, by).await.map_err(|error| unreachable(to, &error.to_string()))?;
+            wires.deliver_response(to).await.map(|()| report)
         };
         asked.boxed()
     }
 
     fn clean_shards(&self, of: NodeId) -> BoxFuture<'static, Result<ErasedUptoByShard, PendingReason>> {
-        let (wires, to) = (self.clone(), Replica { node: of, shard: ShardId(0) });
+        let (wires, to) = (self.clone(), Replica::on_node(of, ShardId(0)));
         let asked = async move {
             wires.net.transmit(wires.from, to).await?;
             let clean = wires.net.replicas(to)?.clean_shards();
@@ -292,7 +307,7 @@ impl Transport for SimulatedTransport {
     }
 
     fn pause_or_resume_effects(&self, at: NodeId, hold: Hold) -> BoxFuture<'static, ()> {
-        let (wires, to) = (self.clone(), Replica { node: at, shard: ShardId(0) });
+        let (wires, to) = (self.clone(), Replica::on_node(at, ShardId(0)));
         let held = async move {
             wires.net.transmit(wires.from, to).await?;
             let replicas = wires.net.replicas(to)?;
@@ -305,7 +320,7 @@ impl Transport for SimulatedTransport {
     }
 
     fn read_clock(&self, of: NodeId) -> BoxFuture<'static, Option<TimeMs>> {
-        let (wires, to) = (self.clone(), Replica { node: of, shard: ShardId(0) });
+        let (wires, to) = (self.clone(), Replica::on_node(of, ShardId(0)));
         async move {
             wires.net.transmit(wires.from, to).await.ok()?;
             let clock = wires.net.lives.lock().get(&of)?.clock.clone();

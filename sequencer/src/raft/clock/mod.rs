@@ -100,17 +100,17 @@ impl ClusterClock {
         ))
     }
 
-    /// Polls the peers until the returned guard is dropped.
-    pub(crate) fn start_polling(self: &Arc<Self>, others: Vec<NodeId>, transport: Arc<dyn Transport>) -> PollGuard {
+    /// Polls the cluster's current nodes until the returned guard is dropped.
+    pub(crate) fn start_polling(self: &Arc<Self>, transport: Arc<dyn Transport>) -> PollGuard {
         let (until, mut ended) = oneshot::channel();
         let clock = self.clone();
         runtime::spawn(async move {
             let (mut rounds, mut was_off) = (0, false);
             let mut pause = Duration::ZERO;
             while runtime::within(pause, &mut ended).await.is_none() {
-                join_all(others.iter().map(|other| clock.poll_peer(*other, &*transport))).await;
+                join_all(transport.other_nodes().into_iter().map(|other| clock.poll_peer(other, &*transport))).await;
                 rounds += 1;
-                pause = if clock.update_median_clock_bounds(&others) || rounds >= STARTUP_POLLS_MAX {
+                pause = if clock.update_median_clock_bounds(&transport.other_nodes()) || rounds >= STARTUP_POLLS_MAX {
                     POLL_INTERVAL
                 } else {
                     STARTUP_POLL_INTERVAL
@@ -128,10 +128,11 @@ impl ClusterClock {
         }
     }
 
-    /// Recomputes the bounds on the median clock from the peers' samples. Returns whether all peers' clocks are known.
+    /// Recomputes the bounds on the median clock from the samples of `others`. Returns whether all peers' clocks are known.
     fn update_median_clock_bounds(&self, others: &[NodeId]) -> bool {
         let now = Instant::runtime_now();
-        let peers = self.peers.lock();
+        let mut peers = self.peers.lock();
+        peers.retain(others);
         *self.agreement.lock() = peers.median_bounds(now);
         others.iter().all(|other| peers.has_recent_sample(*other, now))
     }

@@ -88,6 +88,11 @@ impl PeerClocks {
         answers.push_back(answer);
     }
 
+    /// Forgets the clocks of nodes that are not among `peers`, because they have left the cluster.
+    pub(crate) fn retain(&mut self, peers: &[NodeId]) {
+        self.answers.retain(|node, _| peers.contains(node));
+    }
+
     /// Whether there is an unexpired sample of this peer's clock.
     pub(crate) fn has_recent_sample(&self, peer: NodeId, now: Instant) -> bool {
         self.recent_peer_offsets(now).any(|(known, _)| known == peer)

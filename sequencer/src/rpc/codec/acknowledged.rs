@@ -2,31 +2,35 @@
 //! little-endian.
 //!
 //! ```text
-//! question      version u8 | 0 u8 | shard u16 | node u64       the asking node
+//! question      version u8 | 0 u8 | shard u16 | replica u64    the asking replica
 //! answer        version u8 | 0 u8 | term u64 | index u64 | term u64 | term u64 | index u64       all 0: nothing
 //!                                   what it acknowledged | the responder's term and last entry
+//! report        answer | option(generation u32) | option(applied u64) | count u32 x (count u32 x voter u64)
 //! ```
+//!
+//! Releases before format level 5 ask for the answer only.
 
 use bytes::{Bytes, BytesMut};
-use logstore::id::{LogIndex, NodeId, ShardId, Term};
+use logstore::id::{LogIndex, ReplicaId, ShardId, Term};
 
 use crate::codec::Malformed;
 use crate::codec::field::{Fields, Sink};
 use crate::raft::acknowledged::{AckReport, Acknowledged};
+use crate::raft::witness::ReplicaReport;
 
 const VERSION: u8 = 1;
 
-pub(crate) fn encode_ack_query(shard: ShardId, node: NodeId) -> Bytes {
+pub(crate) fn encode_ack_query(shard: ShardId, by: ReplicaId) -> Bytes {
     let mut out = BytesMut::new();
     out.put(&[VERSION, 0]);
     out.u16(shard.0);
-    out.u64(node.0);
+    out.u64(by.0);
     out.freeze()
 }
 
-pub(crate) fn decode_ack_query(bytes: &[u8]) -> Result<(ShardId, NodeId), Malformed> {
+pub(crate) fn decode_ack_query(bytes: &[u8]) -> Result<(ShardId, ReplicaId), Malformed> {
     let mut fields = Fields::of_version_1(bytes)?;
-    let question = (ShardId(fields.u16()?), NodeId(fields.u64()?));
+    let question = (ShardId(fields.u16()?), ReplicaId(fields.u64()?));
     fields.finish().map(|()| question)
 }
 
@@ -39,12 +43,37 @@ pub(crate) fn encode_ack_report(AckReport { of_you, term, own }: AckReport) -> B
 
 pub(crate) fn decode_ack_report(bytes: &[u8]) -> Result<AckReport, Malformed> {
     let mut fields = Fields::of_version_1(bytes)?;
-    let remembered = AckReport {
+    let remembered = read_ack_report(&mut fields)?;
+    fields.finish().map(|()| remembered)
+}
+
+pub(crate) fn encode_replica_report(report: &ReplicaReport) -> Bytes {
+    let mut out = BytesMut::from(&encode_ack_report(report.acks)[..]);
+    out.option(report.generation.as_ref(), |out, generation| out.u32(*generation));
+    out.option(report.applied.as_ref(), |out, applied| out.u64(applied.0));
+    out.list(&report.voter_sets, |out, voters| {
+        out.count(voters.len());
+        voters.iter().for_each(|voter| out.u64(voter.0));
+    });
+    out.freeze()
+}
+
+pub(crate) fn decode_replica_report(bytes: &[u8]) -> Result<ReplicaReport, Malformed> {
+    let mut fields = Fields::of_version_1(bytes)?;
+    let acks = read_ack_report(&mut fields)?;
+    let generation = fields.option(|fields| fields.u32())?;
+    let applied = fields.option(|fields| fields.u64().map(LogIndex))?;
+    let voter_sets =
+        fields.list(4, |fields| Ok(fields.list(8, |fields| fields.u64().map(ReplicaId))?.into_iter().collect()))?;
+    fields.finish().map(|()| ReplicaReport { acks, generation, voter_sets, applied })
+}
+
+fn read_ack_report(fields: &mut Fields<'_>) -> Result<AckReport, Malformed> {
+    Ok(AckReport {
         of_you: Acknowledged { term: Term(fields.u64()?), last: LogIndex(fields.u64()?) },
         term: Term(fields.u64()?),
         own: Acknowledged { term: Term(fields.u64()?), last: LogIndex(fields.u64()?) },
-    };
-    fields.finish().map(|()| remembered)
+    })
 }
 
 #[cfg(test)]
@@ -56,13 +85,16 @@ mod tests {
     proptest! {
         #[test]
         fn requests_and_responses_round_trip(shard in any::<u16>(), node in any::<u64>(), last in any::<u64>(), cut in 0..12usize) {
-            let question = encode_ack_query(ShardId(shard), NodeId(node));
-            prop_assert_eq!(decode_ack_query(&question), Ok((ShardId(shard), NodeId(node))));
+            let question = encode_ack_query(ShardId(shard), ReplicaId(node));
+            prop_assert_eq!(decode_ack_query(&question), Ok((ShardId(shard), ReplicaId(node))));
             let of_you = Acknowledged { term: Term(node), last: LogIndex(last) };
             let own = Acknowledged { term: Term(last), last: LogIndex(node) };
             let remembered = AckReport { of_you, term: Term(node ^ last), own };
             let answer = encode_ack_report(remembered);
             prop_assert_eq!(decode_ack_report(&answer), Ok(remembered));
+            let voter_sets = vec![[ReplicaId(node), ReplicaId(last)].into(), [ReplicaId(last)].into()];
+            let report = ReplicaReport { acks: remembered, generation: Some(7), voter_sets, applied: Some(LogIndex(last)) };
+            prop_assert_eq!(decode_replica_report(&encode_replica_report(&report)), Ok(report));
             prop_assert!(decode_ack_query(&question[..cut]).is_err() && decode_ack_report(&answer[..cut]).is_err());
         }
     }

@@ -5,7 +5,7 @@ use logstore::id::{LogId, LogIndex, NodeId, ShardId, Term, UserId};
 
 use super::proposals::ProposalFrame;
 use super::raft::{Append, ElectionRequest, Heartbeat};
-use super::{Forwarded, ForwardedAnswer, acknowledged, catch_up, clean_shards, hold, proposals, raft};
+use super::{Forwarded, ForwardedAnswer, acknowledged, catch_up, clean_shards, hold, peers, proposals, raft};
 use crate::raft::types::{Payload, RaftEntry, RaftPayload, RaftVote, VoteRequest, raft_log_id_of};
 use crate::rpc::{JoinRequest, Register};
 use crate::{Command, Outcome};
@@ -36,6 +36,11 @@ pub const CODECS: &[Recode] = &[
             .ok()
             .map(|clean| clean_shards::encode_shard_erasure_progress(&clean))
     },
+    |bytes| acknowledged::decode_replica_report(bytes).ok().map(|report| acknowledged::encode_replica_report(&report)),
+    |bytes| peers::decode_peer_list(bytes).ok().map(|list| peers::encode_peer_list(&list)),
+    |bytes| peers::decode_node_status(bytes).ok().map(|(list, avoids)| peers::encode_node_status(&list, avoids)),
+    |bytes| peers::decode_admission_request(bytes).ok().map(|(who, key)| peers::encode_admission_request(&who, key)),
+    |bytes| peers::decode_admission(bytes).ok().map(|admission| peers::encode_admission(&admission)),
     |bytes| hold::decode_effect_pause_request(bytes).map(hold::encode_hold),
     |bytes| JoinRequest::decode(bytes).ok().map(|request| request.encode()),
     |bytes| Register::decode(bytes).ok().map(|register| register.encode()),
@@ -51,7 +56,7 @@ pub fn samples() -> Vec<Bytes> {
     let proposal = Forwarded::Proposal { commands, pipeline: Vec::new() }.encode();
     vec![
         raft::encode_append(shard, &Append { entries: vec![entry], ..empty.clone() }),
-        raft::encode_heartbeats(&[Heartbeat { number: 1, shard, append: empty }]),
+        raft::encode_heartbeats(&[Heartbeat { number: 1, shard, generation: 1, append: empty }]),
         ElectionRequest::Vote(VoteRequest::new(RaftVote::new(2, 3), Some(id(4)))).encode(shard),
         proposals::encode_proposals(&[ProposalFrame { shard, number: 1, bytes: proposal.clone() }]),
         proposal,

@@ -44,23 +44,31 @@ impl Register {
         out.u128(self.cluster.0);
         out.u16(self.shards);
         out.u16(self.wanted);
-        out.list(&self.nodes, |out, one| {
-            out.u64(one.node.0);
-            out.u128(one.key);
-            out.text(&one.address);
-        });
+        put_nodes(&mut out, &self.nodes);
         out.freeze()
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Register, Malformed> {
         let mut fields = Fields::of_version_1(bytes)?;
         let (cluster, shards, wanted) = (HistoryId(fields.u128()?), fields.u16()?, fields.u16()?);
-        let nodes = fields.list(NODE_LEN_MIN, |fields| {
-            let (node, key) = (NodeId(fields.u64()?), fields.u128()?);
-            Ok(ClusterNode { node, key, address: fields.text()? })
-        })?;
+        let nodes = read_nodes(&mut fields)?;
         fields.finish().map(|()| Register { cluster, shards, wanted, nodes, level: Level::FIRST })
     }
+}
+
+pub(super) fn put_nodes(out: &mut BytesMut, nodes: &[ClusterNode]) {
+    out.list(nodes, |out, one| {
+        out.u64(one.node.0);
+        out.u128(one.key);
+        out.text(&one.address);
+    });
+}
+
+pub(super) fn read_nodes(fields: &mut Fields<'_>) -> Result<Vec<ClusterNode>, Malformed> {
+    fields.list(NODE_LEN_MIN, |fields| {
+        let (node, key) = (NodeId(fields.u64()?), fields.u128()?);
+        Ok(ClusterNode { node, key, address: fields.text()? })
+    })
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ mod forward;
 pub mod fuzz;
 pub(super) mod hold;
 mod join;
+pub(super) mod peers;
 pub(super) mod proposals;
 pub(super) mod raft;
 

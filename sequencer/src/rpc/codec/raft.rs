@@ -13,6 +13,7 @@
 //!               3: 0 | 1 vote changed: expected, is | 2 not synced: expected, is (log ids)
 //!
 //! beats         version u8 | 0 u8 | count u32 x (number u64 | shard u16 | vote | before: log id | committed: log id)
+//!               then, only if any is not 0: count x generation of the target replica u32
 //! beats' answer version u8 | 0 u8 | count u32 x (number u64 | taken u8 | appended, if it is 1)
 //!
 //! time          version u8 | 0 u8 | what the clock shows u64, ms since 1970
@@ -61,6 +62,8 @@ pub(crate) enum ElectionRequest {
 pub(crate) struct Heartbeat {
     pub(crate) number: u64,
     pub(crate) shard: ShardId,
+    /// The generation of the target replica.
+    pub(crate) generation: u32,
     /// An append request with no entries.
     pub(crate) append: Append,
 }
@@ -228,15 +231,23 @@ pub(crate) fn encode_heartbeats(beats: &[Heartbeat]) -> Bytes {
         out.u16(beat.shard.0);
         put_append_header(out, &beat.append);
     });
+    if beats.iter().any(|beat| beat.generation != 0) {
+        beats.iter().for_each(|beat| out.u32(beat.generation));
+    }
     out.freeze()
 }
 
 pub(crate) fn decode_heartbeats(bytes: &[u8]) -> Result<Vec<Heartbeat>, Malformed> {
     let mut fields = Fields::of_version_1(bytes)?;
-    let beats = fields.list(HEARTBEAT_LEN, |fields| {
+    let mut beats = fields.list(HEARTBEAT_LEN, |fields| {
         let (number, shard) = (fields.u64()?, ShardId(fields.u16()?));
-        Ok(Heartbeat { number, shard, append: read_append_header(fields)? })
+        Ok(Heartbeat { number, shard, generation: 0, append: read_append_header(fields)? })
     })?;
+    if !fields.is_at_end() {
+        for beat in &mut beats {
+            beat.generation = fields.u32()?;
+        }
+    }
     fields.finish().map(|()| beats)
 }
 
@@ -495,7 +506,7 @@ mod tests {
 
         #[test]
         fn heartbeats_and_responses_round_trip(of in vec((any::<(u64, u16)>(), any_empty_append(), option::of(any_append_result())), 0..5)) {
-            let beats: Vec<_> = of.iter().map(|((number, shard), append, _)| Heartbeat { number: *number, shard: ShardId(*shard), append: append.clone() }).collect();
+            let beats: Vec<_> = of.iter().map(|((number, shard), append, _)| Heartbeat { number: *number, shard: ShardId(*shard), generation: u32::from(*shard % 3), append: append.clone() }).collect();
             prop_assert_eq!(format!("{:?}", decode_heartbeats(&encode_heartbeats(&beats))), format!("{:?}", Ok::<_, Malformed>(beats)));
             let answers: Vec<_> = of.into_iter().map(|((number, _), _, appended)| HeartbeatResponse { number, appended }).collect();
             prop_assert_eq!(format!("{:?}", decode_heartbeat_responses(&encode_heartbeat_responses(&answers))), format!("{:?}", Ok::<_, Malformed>(answers)));

@@ -486,7 +486,7 @@ impl Forwarder {
     }
 
     fn leader_replica(&self, of: PresumedLeader) -> Replica {
-        Replica { node: of.node, shard: self.leader.shard() }
+        Replica::on_node(of.node, self.leader.shard())
     }
 
     fn track_connection(&self, pipeline: &[PipelineSlot]) {

@@ -152,6 +152,7 @@ impl Sequencer {
         // Send `Hello` before opening anything, so that a node that does not belong to the cluster fails without
         // changing its data.
         tonic.check_accepted_by_peers().await?;
+        tonic.follow_peers();
         let opening = ShardOpener::begin(options, None, others, journal, clock)?.reporting_to(&startup);
         let sequencer = Arc::new(opening.open().await?);
         {

@@ -96,8 +96,7 @@ impl ShardOpener {
         if others.voters.is_empty() {
             others.voters.push(options.node);
         }
-        let elsewhere = others.voters.iter().copied().filter(|node| *node != options.node).collect();
-        let asking = others.transport.clone().map(|transport| clock.start_polling(elsewhere, transport));
+        let asking = others.transport.clone().map(|transport| clock.start_polling(transport));
         Ok(ShardOpener {
             options,
             restored_from,
@@ -240,10 +239,8 @@ impl ShardOpener {
         async move {
             if let Some(transport) = transport {
                 startup.set_stage(id, StartupStage::AskingPeers);
-                let recalled =
-                    lost_entries::detect_lost_entries(&*transport, Replica { node, shard: id }, &voters, &journal)
-                        .await;
-                recalled.map_err(|error| Error::Raft { shard: id, what: error.to_string() })?;
+                lost_entries::detect_lost_entries(&*transport, Replica::new(node.into(), id), &voters, &journal)
+                    .await?;
             }
             startup.set_stage(id, StartupStage::Loading);
             let opened = journal.clone();
@@ -251,7 +248,7 @@ impl ShardOpener {
             let restored = restored.map_err(|_| Error::Raft { shard: id, what: "the node is stopping".to_string() });
             let RestoredShard { state, sealed, rows, checkpoint } = restored??;
             let core = Arc::new(ShardCore::from_segments(state, sealed, rows, checkpoint.clone(), options));
-            let group = Group::start(node, journal, core.clone(), checkpoint, peers).await?;
+            let group = Group::start(node.into(), journal, core.clone(), checkpoint, peers).await?;
             startup.set_stage(id, StartupStage::Recovering(group.clone()));
             Ok(StartedShard { core, group })
         }

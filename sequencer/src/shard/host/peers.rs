@@ -20,7 +20,7 @@ pub(in crate::shard) struct PeerConnections {
 impl Sequencer {
     /// All nodes of the cluster, including this one. Empty on a standalone node.
     pub fn nodes(&self) -> Vec<ClusterNode> {
-        self.cluster_nodes().map_or_else(Vec::new, |nodes| nodes.us.nodes().to_vec())
+        self.cluster_nodes().map_or_else(Vec::new, |nodes| nodes.us.nodes())
     }
 
     /// Whether the peer has responded to this node in the last few seconds.

@@ -29,7 +29,8 @@ async fn run_node(disk: FaultyDisk, lives: BootRecords) {
     let journal = open_journal(&disk, options);
     let core = Arc::new(ShardCore::new(ShardId(0), Arc::new(NothingSealed), 1 << 20, 1 << 20));
     let ticker = Ticker::start(ClusterClock::new(Arc::new(SimulatedClock))).unwrap();
-    let group = Group::start(NodeId(1), journal, core, None, Peers::without_transport(ShardId(0))).await.unwrap();
+    let group =
+        Group::start(NodeId(1).into(), journal, core, None, Peers::without_transport(ShardId(0))).await.unwrap();
     ticker.watch(NodeId(1), group.clone());
     group.initialize(&[NodeId(1)]).await.unwrap();
     group.wait_until_recovered().await.unwrap();

@@ -49,7 +49,7 @@ async fn run_node(node: NodeId, disk: FaultyDisk, net: Arc<Net>, running: Runnin
     let core = Arc::new(ShardCore::new(SHARD, Arc::new(NothingSealed), 1 << 20, 1 << 20));
     let ticker = Ticker::start(ClusterClock::new(Arc::new(SimulatedClock))).unwrap();
     let peers = Peers::with_transport(SHARD, Arc::new(SimulatedTransport::new(node, net.clone())));
-    let group = Group::start(node, journal.clone(), core, None, peers).await.unwrap();
+    let group = Group::start(node.into(), journal.clone(), core, None, peers).await.unwrap();
     ticker.watch(node, group.clone());
     let replicas = Replicas::default();
     replicas.register_group(group.clone());

@@ -3,7 +3,7 @@
 //!
 //! Invariant: the `Erased` command is proposed only if all replicas confirm within the same polling round. Every node
 //! polls its peers, so that any node can list the pending replicas, but only leaders propose. One call to a node covers
-//! all its shards.
+//! all its shards. Learners must confirm too. A replica that is leaving stays pending until its node is removed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub(super) async fn confirm_erasures_once(shards: &[Arc<Shard>], transport: Opti
 
 fn other_members(shards: &[Arc<Shard>]) -> BTreeSet<NodeId> {
     let groups = shards.iter().filter_map(|shard| shard.group.as_ref());
-    groups.flat_map(|group| group.members().into_iter().filter(move |node| *node != group.node())).collect()
+    groups.flat_map(|group| group.possible_holders().into_iter().filter(move |node| *node != group.node())).collect()
 }
 
 async fn query_node(shards: &[Arc<Shard>], transport: &dyn Transport, node: NodeId) {

@@ -1,0 +1,186 @@
+//! Membership changes of one Raft group: the single steps that a shard's leader can take.
+//!
+//! ```text
+//!   add_learner ──▶ has_caught_up ──▶ set_voters: joint, then uniform ──▶ remove_learners
+//! ```
+//!
+//! Invariants:
+//!
+//! - Each step takes the [`MembershipView`] on which the caller based its decision. Raft appends the change only if the
+//!   membership and the leader's term are still those of the view, so a paused leader cannot carry out an old decision.
+//! - Voters change only through a joint configuration, which needs a majority of the old and of the new voters. If a
+//!   step is interrupted there, the group stays joint until some leader calls [`Group::finish_joint_change`].
+//! - A demoted voter stays a learner, and a node holds at most one member of a group.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use logstore::id::{LogIndex, NodeId, ReplicaId};
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::{ClientWriteError, RaftError};
+use openraft::{BasicNode, ChangeMembers, Precondition};
+
+use crate::raft::group::{Group, leader_id_for_term};
+use crate::raft::types::{RaftLogId, RaftMembership, log_index_from_raft};
+use crate::runtime;
+
+/// Timeout for committing one step. A healthy group needs two round trips and two syncs.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The newest membership in a replica's log, which may not be committed yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MembershipView {
+    /// The index of the membership's log entry. 0 if the replica knows no membership.
+    pub(crate) index: LogIndex,
+    /// The replica's Raft term when the view was read.
+    pub(crate) term: u64,
+    /// One set of voters, or the old and the new set of a joint configuration.
+    pub(crate) voter_sets: Vec<BTreeSet<ReplicaId>>,
+    /// The members that do not vote.
+    pub(crate) learners: BTreeSet<ReplicaId>,
+    /// Whether the membership's log entry is known to be committed.
+    pub(crate) is_committed: bool,
+    /// The id of the membership's log entry.
+    pub(crate) log_id: Option<RaftLogId>,
+}
+
+impl MembershipView {
+    /// Whether a change of voters is half done.
+    pub(crate) fn is_joint(&self) -> bool {
+        self.voter_sets.len() > 1
+    }
+
+    /// The voters. In a joint configuration, the new ones.
+    pub(crate) fn voters(&self) -> BTreeSet<ReplicaId> {
+        self.voter_sets.last().cloned().unwrap_or_default()
+    }
+
+    /// Whether the replica is in any voter set.
+    pub(crate) fn is_voter(&self, id: ReplicaId) -> bool {
+        self.voter_sets.iter().any(|voters| voters.contains(&id))
+    }
+
+    /// Whether the replica is a voter or a learner.
+    pub(crate) fn contains(&self, id: ReplicaId) -> bool {
+        self.is_voter(id) || self.learners.contains(&id)
+    }
+
+    /// All voters and learners.
+    pub(crate) fn members(&self) -> BTreeSet<ReplicaId> {
+        self.voter_sets.iter().flatten().chain(&self.learners).copied().collect()
+    }
+
+    /// The member that `node` holds, if any.
+    pub(crate) fn replica_on(&self, node: NodeId) -> Option<ReplicaId> {
+        self.members().into_iter().find(|id| id.node() == node)
+    }
+}
+
+/// Why a step of a membership change did not complete. The caller should read the membership again and decide anew,
+/// because a failed step may still have taken effect, wholly or in part.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ChangeFailed {
+    #[error("this node does not lead the shard")]
+    NotLeading,
+    #[error("the shard's membership or leader has changed in the meantime")]
+    Outdated,
+    #[error("an earlier change of the shard's membership has not finished")]
+    InProgress,
+    #[error("a majority of the voters did not store the membership change within {CHANGE_TIMEOUT:?}")]
+    TimedOut,
+    #[error("{0}")]
+    Invalid(String),
+}
+
+impl Group {
+    /// The newest membership in this replica's log.
+    pub(crate) fn membership(&self) -> MembershipView {
+        let server = self.server_metrics().borrow_watched();
+        let (log_id, members) = (*server.membership_config.log_id(), server.membership_config.membership());
+        MembershipView {
+            index: log_id.map_or(LogIndex(0), |id| log_index_from_raft(id.index)),
+            term: server.vote.leader_id.term,
+            voter_sets: voter_sets_of(members),
+            learners: members.learner_ids().map(ReplicaId).collect(),
+            is_committed: log_id.is_some() && *server.committed_membership_config.log_id() == log_id,
+            log_id,
+        }
+    }
+
+    /// Adds a learner, and returns without waiting for it to catch up.
+    pub(crate) async fn add_learner(&self, view: &MembershipView, id: ReplicaId) -> Result<(), ChangeFailed> {
+        if let Some(other) = view.replica_on(id.node()).filter(|other| *other != id) {
+            return Err(ChangeFailed::Invalid(format!("cannot add replica {id} while replica {other} is a member")));
+        }
+        self.change_uniform(view, ChangeMembers::AddNodes(BTreeMap::from([(id.0, BasicNode::default())]))).await
+    }
+
+    /// Makes exactly these members the voters. The other members become or stay learners.
+    pub(crate) async fn set_voters(
+        &self,
+        view: &MembershipView,
+        voters: BTreeSet<ReplicaId>,
+    ) -> Result<(), ChangeFailed> {
+        self.change_uniform(view, ChangeMembers::ReplaceAllVoters(raft_ids(&voters))).await
+    }
+
+    /// Ends a joint configuration, so that only its new voters vote.
+    pub(crate) async fn finish_joint_change(&self, view: &MembershipView) -> Result<(), ChangeFailed> {
+        self.change(view, ChangeMembers::AddVoterIds(BTreeSet::new())).await
+    }
+
+    /// Removes learners. A demoted leader cannot remove itself: it hands over first.
+    pub(crate) async fn remove_learners(
+        &self,
+        view: &MembershipView,
+        learners: BTreeSet<ReplicaId>,
+    ) -> Result<(), ChangeFailed> {
+        if let Some(id) = learners.iter().find(|id| view.is_voter(**id) || **id == self.replica()) {
+            return Err(ChangeFailed::Invalid(format!("cannot remove replica {id} while it votes or leads")));
+        }
+        self.change_uniform(view, ChangeMembers::RemoveNodes(raft_ids(&learners))).await
+    }
+
+    /// Commits the same membership again. No step that is based on an earlier view can succeed afterwards.
+    pub(crate) async fn repeat_membership(&self, view: &MembershipView) -> Result<(), ChangeFailed> {
+        self.change_uniform(view, ChangeMembers::AddVoterIds(BTreeSet::new())).await
+    }
+
+    /// Makes a change, unless the group is joint. openraft would end the joint configuration as a side effect.
+    async fn change_uniform(
+        &self,
+        view: &MembershipView,
+        change: ChangeMembers<u64, BasicNode>,
+    ) -> Result<(), ChangeFailed> {
+        if view.is_joint() { Err(ChangeFailed::InProgress) } else { self.change(view, change).await }
+    }
+
+    async fn change(&self, view: &MembershipView, change: ChangeMembers<u64, BasicNode>) -> Result<(), ChangeFailed> {
+        if !view.is_committed {
+            return Err(ChangeFailed::InProgress);
+        }
+        let preconditions = [
+            Precondition::CommittedLeaderId { committed_leader_id: leader_id_for_term(view.term) },
+            Precondition::LastMembershipLogId { last_membership_log_id: view.log_id },
+        ];
+        let keep_demoted_voters = true;
+        let changed = self.raft().change_membership_if(change, keep_demoted_voters, preconditions);
+        match runtime::within(CHANGE_TIMEOUT, changed).await.ok_or(ChangeFailed::TimedOut)? {
+            Ok(_) => Ok(()),
+            Err(RaftError::APIError(ClientWriteError::PreconditionFailed(_))) => Err(ChangeFailed::Outdated),
+            Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error))) => {
+                Err(ChangeFailed::Invalid(error.to_string()))
+            }
+            Err(_) => Err(ChangeFailed::NotLeading),
+        }
+    }
+}
+
+/// The voter sets of a membership: one, or two in a joint configuration.
+pub(super) fn voter_sets_of(membership: &RaftMembership) -> Vec<BTreeSet<ReplicaId>> {
+    membership.get_joint_config().iter().map(|voters| voters.iter().copied().map(ReplicaId).collect()).collect()
+}
+
+fn raft_ids(replicas: &BTreeSet<ReplicaId>) -> BTreeSet<u64> {
+    replicas.iter().map(|id| id.0).collect()
+}

@@ -1,0 +1,56 @@
+//! Which nodes should lead a shard, and which should not.
+//!
+//! The cluster map names a preferred leader and excludes draining nodes. A node also excludes itself, for example while
+//! its disk is slow. The ticker reads this policy and transfers leadership.
+//!
+//! Invariant: the policy never costs a shard its leader. An excluded node leads if no other voter can.
+
+use std::collections::BTreeSet;
+
+use logstore::id::NodeId;
+
+use crate::raft::group::Group;
+use crate::raft::preferred_leader::preferred_leader_of;
+
+/// One replica's view of who should lead its shard.
+#[derive(Default)]
+pub(super) struct LeaderPolicy {
+    preferred: Option<NodeId>,
+    excluded: BTreeSet<NodeId>,
+    /// Whether this node avoids leadership for a reason of its own.
+    is_vetoed: bool,
+}
+
+impl Group {
+    /// Sets the node that leads the shard whenever it can. With `None`, or a node that is not a voter, the shard's id
+    /// selects one of the voters.
+    pub(crate) fn set_preferred_leader(&self, node: Option<NodeId>) {
+        self.leader_policy().lock().preferred = node;
+    }
+
+    /// Sets the nodes that hand over leadership and are not chosen as successors.
+    pub(crate) fn set_excluded_leaders(&self, nodes: impl IntoIterator<Item = NodeId>) {
+        self.leader_policy().lock().excluded = nodes.into_iter().collect();
+    }
+
+    /// Sets whether this node avoids leadership for a reason of its own.
+    pub(crate) fn set_leadership_veto(&self, is_vetoed: bool) {
+        self.leader_policy().lock().is_vetoed = is_vetoed;
+    }
+
+    /// The voter that leads the shard whenever it can.
+    pub(super) fn preferred_leader(&self) -> Option<NodeId> {
+        let (voters, preferred) = (self.voters(), self.leader_policy().lock().preferred);
+        preferred.filter(|node| voters.contains(node)).or_else(|| preferred_leader_of(&voters, self.shard()))
+    }
+
+    /// Whether `node`, which may be this node, should lead only if no other voter can.
+    pub(super) fn should_not_lead(&self, node: NodeId) -> bool {
+        let is_here = node == self.node();
+        let is_excluded = {
+            let policy = self.leader_policy().lock();
+            policy.excluded.contains(&node) || (is_here && policy.is_vetoed)
+        };
+        is_excluded || (!is_here && self.transport().is_some_and(|transport| transport.avoids_leadership(node)))
+    }
+}

@@ -1,0 +1,59 @@
+//! Creates replicas, and reads their ids from the journal.
+//!
+//! Invariants:
+//!
+//! - A replica id names one log. The generation is stored with the replica's vote before Raft starts, so the id and the
+//!   log are kept or lost together.
+//! - Only [`create_replica`] creates a replica of a generation above 0. Raft traffic never does: each message names its
+//!   target replica, and a node that does not run that replica refuses the message.
+
+use std::collections::BTreeSet;
+
+use logstore::id::{NodeId, ReplicaId, ShardId};
+use logstore::{Journal, ShardLog, Vote};
+
+use crate::raft::log_store::run_until_durable;
+use crate::raft::membership::StoredVote;
+use crate::raft::types::RaftVote;
+use crate::{Error, Result};
+
+/// Durably creates the empty replica `id` of a shard. Returns whether this call created it. Fails if the journal holds
+/// another replica of the shard.
+///
+/// A replica of generation 0 has no record of its own, so it is never reported as created: only its peers can tell
+/// whether it existed before (see [`super::lost_entries`]).
+pub(crate) async fn create_replica(journal: &Journal, shard: ShardId, id: ReplicaId) -> Result<bool> {
+    if id.generation() == 0 || stored_replica_id(journal, shard, id.node()).is_some() {
+        return check_is_stored(journal, shard, id).map(|()| false);
+    }
+    let vote = Vote(StoredVote { vote: RaftVote::new(0, id.0), owed: None, generation: id.generation() }.encode());
+    let saved = run_until_durable(|done| journal.save_vote(shard, vote, done)).await;
+    saved.map(|()| true).map_err(|error| Error::Raft { shard, what: format!("cannot create replica {id}: {error}") })
+}
+
+/// The id of the replica whose log is in the journal of `node`. `None` if the journal has nothing of the shard.
+pub(crate) fn stored_replica_id(journal: &Journal, shard: ShardId, node: NodeId) -> Option<ReplicaId> {
+    stored_generation(&journal.shard_log(shard)).map(|generation| ReplicaId::new(node, generation))
+}
+
+/// The first voters of a Raft group that the nodes `founders` create, as the replica `us` sees them. Several founders
+/// must agree on their ids, so those have generation 0. A sole founder may have any generation.
+pub(super) fn founding_replicas(us: ReplicaId, founders: &[NodeId]) -> BTreeSet<ReplicaId> {
+    if founders == [us.node()] { BTreeSet::from([us]) } else { founders.iter().copied().map(ReplicaId::from).collect() }
+}
+
+/// Checks that the shard's log in the journal belongs to the replica `id`. An absent log belongs to generation 0.
+pub(super) fn check_is_stored(journal: &Journal, shard: ShardId, id: ReplicaId) -> Result<()> {
+    let what = match stored_replica_id(journal, shard, id.node()) {
+        Some(stored) if stored != id => format!("the journal holds replica {stored}, not replica {id}"),
+        None if id.generation() != 0 => format!("the journal does not hold replica {id}"),
+        _ => return Ok(()),
+    };
+    Err(Error::Raft { shard, what })
+}
+
+/// The generation of the replica that a log belongs to. `None` if the log has neither a vote nor entries.
+pub(super) fn stored_generation(log: &ShardLog) -> Option<u32> {
+    let exists = log.vote.is_some() || log.last.is_some();
+    exists.then(|| StoredVote::of(log).map_or(0, |stored| stored.generation))
+}

@@ -1,0 +1,189 @@
+//! Witnesses: the replicas whose answers a starting replica needs before it can trust its own log.
+//!
+//! Invariants:
+//!
+//! - The witnesses are the voters of the membership in the most up-to-date log that the starting replica has heard of,
+//!   its own included. In a joint configuration each voter set must give enough answers. Every change of voters is
+//!   stored by a majority of the old voters, so enough answers from an outdated set always reveal the next one.
+//! - Only the replica that the membership names is a witness. A node without that replica has forgotten what was
+//!   acknowledged to it. Its answer counts only while the voters are those that the cluster was founded with, because
+//!   all replicas of a new cluster are absent at first.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use logstore::id::{LogIndex, NodeId, ReplicaId, ShardId};
+use logstore::{Journal, Manifest};
+
+use crate::raft::acknowledged::{AckReport, Acknowledged};
+use crate::raft::change::voter_sets_of;
+use crate::raft::checkpoint::Checkpoint;
+use crate::raft::group::Group;
+use crate::raft::lost_entries::{last_log_position, newest_term_in_log};
+use crate::raft::membership::decode_membership;
+use crate::raft::replica_id::{founding_replicas, stored_generation};
+use crate::{Error, Result, runtime};
+
+/// One set of voters, or the two sets of a joint configuration. Empty if no membership is known.
+pub(crate) type VoterSets = Vec<BTreeSet<ReplicaId>>;
+
+/// A node's report on its replica of one shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ReplicaReport {
+    /// What the asking replica has acknowledged to this one, and where this one's log ends.
+    pub(crate) acks: AckReport,
+    /// The replica's generation. `None` if the node has no replica of the shard.
+    pub(crate) generation: Option<u32>,
+    /// The voters of the newest membership in the replica's log.
+    pub(crate) voter_sets: VoterSets,
+    /// The last entry applied. `None` unless the replica is running and intact.
+    pub(crate) applied: Option<LogIndex>,
+}
+
+impl ReplicaReport {
+    /// Reports on a running replica to the replica `by`.
+    pub(crate) fn of_running(group: &Group, journal: &Journal, by: ReplicaId) -> ReplicaReport {
+        let mut report = ReplicaReport::of_log(journal, group.shard(), group.membership().voter_sets);
+        report.acks.of_you = group.acknowledged_by(by);
+        ReplicaReport { applied: group.applied_index(), ..report }
+    }
+
+    /// Reports on a replica that is not running, from its files.
+    pub(crate) async fn of_stored(journal: &Journal, shard: ShardId) -> Result<ReplicaReport> {
+        let files = journal.clone();
+        let voter_sets = runtime::blocking(move || read_voter_sets(&files, shard)).await;
+        let voter_sets = voter_sets.map_err(|_| Error::Raft { shard, what: "the node is stopping".to_string() })??;
+        Ok(ReplicaReport::of_log(journal, shard, voter_sets))
+    }
+
+    fn of_log(journal: &Journal, shard: ShardId, voter_sets: VoterSets) -> ReplicaReport {
+        let log = journal.shard_log(shard);
+        let (term, own) = (newest_term_in_log(&log), last_log_position(&log));
+        let acks = AckReport { of_you: Acknowledged::default(), term, own };
+        ReplicaReport { acks, generation: stored_generation(&log), voter_sets, applied: None }
+    }
+}
+
+/// Reads the voters of a replica's newest membership, from its journal or else from its segments' checkpoint.
+fn read_voter_sets(journal: &Journal, shard: ShardId) -> Result<VoterSets> {
+    let manifest = Manifest::load(&**journal.disk(), shard)?;
+    let checkpoint = manifest.and_then(|manifest| Checkpoint::decode(&manifest.checkpoint()?.state));
+    let sealed = checkpoint.as_ref().map_or(LogIndex(0), Checkpoint::index);
+    let Some(index) = journal.last_membership_index(shard).filter(|index| *index > sealed) else {
+        return Ok(checkpoint.map(|checkpoint| voter_sets_of(checkpoint.membership.membership())).unwrap_or_default());
+    };
+    let entries = journal.read(shard, index..index.next(), 1)?;
+    let membership = entries.first().and_then(|entry| decode_membership(&entry.payload));
+    let undecodable = || Error::Raft { shard, what: format!("entry {index}: cannot decode the Raft membership") };
+    Ok(voter_sets_of(&membership.ok_or_else(undecodable)?))
+}
+
+/// The answers that a starting replica got in one round of queries.
+pub(super) struct WitnessAnswers<'a> {
+    /// The starting replica.
+    pub(super) us: ReplicaId,
+    /// The starting replica's report on itself.
+    pub(super) own: &'a ReplicaReport,
+    /// The nodes that founded the Raft group, or are about to.
+    pub(super) founders: &'a [NodeId],
+    pub(super) reports: BTreeMap<NodeId, ReplicaReport>,
+}
+
+impl WitnessAnswers<'_> {
+    /// Whether enough witnesses have answered.
+    ///
+    /// A replica that has lost data needs an answer from every majority that it may have been part of. An intact
+    /// replica counts as its own witness.
+    pub(super) fn suffice(&self, has_lost_data: bool) -> bool {
+        let (voter_sets, have_changed) = (self.newest_voter_sets(), self.have_voters_changed());
+        let has_answered = |id: &&ReplicaId| match self.reports.get(&id.node()).map(|report| report.generation) {
+            Some(Some(generation)) => generation == id.generation(),
+            Some(None) => !have_changed,
+            None => false,
+        };
+        let has_enough = |voters: &BTreeSet<ReplicaId>| {
+            let needed = match (voters.contains(&self.us), has_lost_data) {
+                (true, true) => voters.len().div_ceil(2).min(voters.len() - 1),
+                (true, false) => voters.len() / 2,
+                (false, _) => voters.len() / 2 + 1,
+            };
+            voters.iter().filter(has_answered).count() >= needed
+        };
+        !voter_sets.is_empty() && voter_sets.iter().all(has_enough)
+    }
+
+    /// Whether the voters are known to differ from the founders.
+    pub(super) fn have_voters_changed(&self) -> bool {
+        self.newest_voter_sets() != [self.founding_voters()]
+    }
+
+    /// The voters according to the most up-to-date log. If no log names any, a founder assumes a new group.
+    fn newest_voter_sets(&self) -> VoterSets {
+        let informed = self.reports.values().chain([self.own]).filter(|report| !report.voter_sets.is_empty());
+        match informed.max_by_key(|report| report.acks.own) {
+            Some(newest) => newest.voter_sets.clone(),
+            None if self.us.generation() == 0 || self.founders == [self.us.node()] => vec![self.founding_voters()],
+            None => Vec::new(),
+        }
+    }
+
+    fn founding_voters(&self) -> BTreeSet<ReplicaId> {
+        founding_replicas(self.us, self.founders)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use logstore::id::Term;
+
+    use super::*;
+
+    const FOUNDERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+
+    /// In these tests the founders have generation 0, and all later nodes generation 1.
+    fn id(node: u64) -> ReplicaId {
+        ReplicaId::new(NodeId(node), u32::from(node > 3))
+    }
+
+    fn report(node: u64, last: u64, voter_sets: &[&[u64]]) -> (NodeId, ReplicaReport) {
+        let acks = AckReport { own: Acknowledged { term: Term(1), last: LogIndex(last) }, ..AckReport::default() };
+        let voter_sets = voter_sets.iter().map(|voters| voters.iter().copied().map(id).collect()).collect();
+        (NodeId(node), ReplicaReport { acks, generation: Some(id(node).generation()), voter_sets, applied: None })
+    }
+
+    fn absent(node: u64) -> (NodeId, ReplicaReport) {
+        (NodeId(node), ReplicaReport::default())
+    }
+
+    /// Whether the answers suffice for node 1.
+    fn suffice(own: &ReplicaReport, has_lost_data: bool, reports: &[(NodeId, ReplicaReport)]) -> bool {
+        let reports = reports.iter().cloned().collect();
+        WitnessAnswers { us: id(1), own, founders: &FOUNDERS, reports }.suffice(has_lost_data)
+    }
+
+    #[test]
+    fn an_absent_replica_is_a_witness_only_while_the_voters_are_the_founders() {
+        assert!(suffice(&ReplicaReport::default(), true, &[absent(2), absent(3)]));
+        assert!(!suffice(&ReplicaReport::default(), true, &[absent(2)]));
+        let (_, own) = report(1, 9, &[&[1, 2, 4]]);
+        assert!(!suffice(&own, false, &[absent(2), absent(4)]));
+        let recreated = ReplicaReport { generation: Some(2), ..report(2, 3, &[&[1, 2, 3]]).1 };
+        assert!(!suffice(&own, false, &[(NodeId(2), recreated)]), "another generation has forgotten everything");
+        assert!(suffice(&own, false, &[absent(2), report(4, 9, &[&[1, 2, 4]])]));
+    }
+
+    #[test]
+    fn a_replica_that_was_away_does_not_wait_for_voters_that_have_left() {
+        let (_, own) = report(1, 9, &[&[1, 2, 3]]);
+        assert!(suffice(&own, false, &[report(5, 40, &[&[1, 4, 5]])]));
+    }
+
+    #[test]
+    fn a_joint_configuration_needs_answers_from_both_voter_sets() {
+        let (_, own) = report(1, 9, &[&[1, 2, 3]]);
+        let joint = |node| report(node, 20, &[&[1, 2, 3], &[1, 4, 5]]);
+        assert!(!suffice(&own, true, &[joint(2), report(3, 9, &[&[1, 2, 3]])]));
+        assert!(!suffice(&own, true, &[joint(2), joint(3), joint(4)]));
+        assert!(suffice(&own, true, &[joint(2), joint(3), joint(4), joint(5)]));
+        assert!(suffice(&own, false, &[joint(2), joint(4)]));
+    }
+}

@@ -1,0 +1,123 @@
+//! The join of a running cluster. Any node answers the call and passes it to the handler that keeps the cluster map.
+//!
+//! Invariants: a repeated request with the same key gets the same answer. A founder is always answered by the bootstrap
+//! call (`join.rs`), even if the cluster has started without it, because its replicas are voters from the beginning.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use logstore::id::{HistoryId, NodeId};
+use tonic::{Request, Status};
+
+use super::join::call_as_stranger;
+use super::node_level::FormatLevelHeaders;
+use super::tls::node_of_certificate;
+use super::{
+    ADMISSION_PATH, ClusterIdentity, JoinError, JoinRequest, PeerList, PeerTls, Register, RequestHandler,
+    request_node_id,
+};
+use crate::Level;
+use crate::rpc::codec::peers::{
+    decode_admission, decode_admission_request, encode_admission, encode_admission_request,
+};
+
+/// Timeout for an admission, which must be committed to the meta shard.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The answer to a request to join a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Joined {
+    /// The node is one of the cluster's founders. It must ask again until the node list is complete.
+    Founding(Register),
+    /// The node was added to a running cluster.
+    Running(Admission),
+}
+
+/// What a node needs to start as a new member of a running cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Admission {
+    /// The cluster's id.
+    pub cluster: HistoryId,
+    /// The id of the current timeline of the cluster's data.
+    pub history: HistoryId,
+    /// The id assigned to the joining node.
+    pub node: NodeId,
+    /// The generation of all replicas that the joining node creates.
+    pub generation: u32,
+    /// The number of data shards.
+    pub shards: u16,
+    /// The cluster's format level.
+    pub level: Level,
+    /// The cluster's nodes, including the joining one.
+    pub peers: PeerList,
+}
+
+/// A request to join, as the called node sees it.
+#[derive(Clone, Debug)]
+pub(crate) struct JoinCall {
+    pub(crate) request: JoinRequest,
+    /// The node that the caller's certificate was issued to. `None` without TLS.
+    pub(crate) certified: Option<NodeId>,
+    /// Set if the caller is a member that has lost its replicas: the key under which the cluster knows it.
+    pub(crate) former_key: Option<u128>,
+}
+
+/// Decides on a request to join. For the key of a founder, it returns an admission of generation 0.
+pub(crate) type JoinHandler = dyn Fn(JoinCall) -> BoxFuture<'static, Result<Admission, JoinError>> + Send + Sync;
+
+/// Asks the node at `address` to admit this node to its cluster, whether that is being founded or already runs.
+///
+/// A member that has lost its replicas asks with a new key, and passes the key that it had as `former_key`. It keeps its
+/// node id and gets a new generation.
+pub async fn request_join(
+    address: &str,
+    who: &JoinRequest,
+    former_key: Option<u128>,
+    tls: Option<&PeerTls>,
+) -> Result<Joined, JoinError> {
+    let request = encode_admission_request(who, former_key);
+    match call_as_stranger(address, tls, ADMISSION_PATH, request, ADMISSION_TIMEOUT).await? {
+        Some(answer) => decode_admission(answer.get_ref())
+            .map(Joined::Running)
+            .map_err(|_| JoinError::Refused("cannot decode the response to the join request".to_string())),
+        None if former_key.is_some() => Err(JoinError::Refused(
+            "the cluster cannot take back a node that has lost its data: first run `skein cluster upgrade`".to_string(),
+        )),
+        None => request_node_id(address, who, tls).await.map(Joined::Founding),
+    }
+}
+
+/// Answers a request to join. The status `unimplemented` sends the caller to the bootstrap call.
+pub(super) async fn handle_admission(
+    us: &ClusterIdentity,
+    handlers: &RequestHandler,
+    request: Request<Bytes>,
+) -> Result<Bytes, Status> {
+    FormatLevelHeaders::read_and_validate(us.level().get(), request.metadata())?;
+    let (who, former_key) = decode_admission_request(request.get_ref())
+        .map_err(|_| Status::invalid_argument("cannot decode the join request"))?;
+    let use_bootstrap_call = || Status::unimplemented("this join request belongs to the cluster's bootstrap");
+    let peers = us.peers().current();
+    if peers.version == 0 && peers.nodes.iter().any(|founder| founder.key == who.key) {
+        return Err(use_bootstrap_call());
+    }
+    let Some(handler) = handlers.join_handler() else {
+        let is_starting = us.level().get() >= Level::FIFTH;
+        return Err(if is_starting { Status::unavailable("the node is starting") } else { use_bootstrap_call() });
+    };
+    let certified = us.tls().map(|_| certified_node(&request)).transpose()?;
+    match handler(JoinCall { request: who, certified, former_key }).await {
+        Ok(admission) if admission.generation == 0 => Err(use_bootstrap_call()),
+        Ok(admission) => Ok(encode_admission(&admission)),
+        Err(JoinError::Refused(why)) => Err(Status::failed_precondition(why)),
+        Err(JoinError::Unreachable(why)) => Err(Status::unavailable(why)),
+    }
+}
+
+fn certified_node(request: &Request<Bytes>) -> Result<NodeId, Status> {
+    let node = request.peer_certs().and_then(|chain| node_of_certificate(chain.first()?));
+    node.ok_or_else(|| Status::permission_denied("the joining node's certificate has no name of the form node-N.skein"))
+}

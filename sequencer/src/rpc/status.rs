@@ -1,0 +1,130 @@
+//! What a node checks with its peers: at startup, whether they accept it; then every second, their peer lists and
+//! whether they avoid leadership.
+//!
+//! Invariant: both sides of an exchange end up with the newer of their two peer lists. So a node that was away learns of
+//! new nodes from any node that it still knows, without the meta shard.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{join, join_all, join3};
+use tonic::{Code, Status};
+
+use super::client::{LazyChannel, RpcClient, is_refusal};
+use super::connections::PeerConnections;
+use super::identity::is_refusal_as_removed;
+use super::node_level::is_from_older_build;
+use super::{HELLO_PATH, STATUS_PATH};
+use crate::rpc::codec::peers::{decode_node_status, encode_peer_list};
+use crate::{Error, Result};
+
+/// Interval between two exchanges with the peers. A change of the peer list starts one at once.
+const EXCHANGE_INTERVAL: Duration = Duration::from_secs(1);
+/// Timeout for one exchange, so that a silent peer delays the exchanges with the others only briefly.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl RpcClient {
+    /// Asks every peer whether it accepts this node's identity, and fetches a newer peer list if there is one. A peer
+    /// that is down may still refuse later.
+    pub(crate) async fn check_accepted_by_peers(&self) -> Result<()> {
+        if self.us.new_address().is_some() {
+            // The calls below announce the new address. A copy of a running node must not draw its peers away.
+            self.check_no_other_process_has_node_id().await?;
+        }
+        let version = self.us.peers().current().version;
+        let (mut accepted, (), is_the_only_one) =
+            join3(self.greet_peers(), self.exchange_with_peers(), self.check_no_other_process_has_node_id()).await;
+        if self.us.peers().current().version != version {
+            (accepted, ()) = join(self.greet_peers(), self.exchange_with_peers()).await;
+        }
+        if self.us.peers().is_removed(self.us.node()) {
+            return Err(Error::Removed { node: self.us.node() });
+        }
+        accepted.and(is_the_only_one)
+    }
+
+    /// Starts exchanging status with the peers. This goes on until the node stops serving them.
+    pub(crate) fn follow_peers(self: &Arc<Self>) {
+        let (client, mut lists) = (Arc::downgrade(self), self.us.peers().subscribe());
+        tokio::spawn(async move {
+            while let Some(client) = client.upgrade().filter(|client| !client.us.has_stopped()) {
+                client.exchange_with_peers().await;
+                drop(client);
+                let _ = tokio::time::timeout(EXCHANGE_INTERVAL, lists.changed()).await;
+            }
+        });
+    }
+
+    async fn exchange_with_peers(&self) {
+        let ways = self.ways.all();
+        join_all(ways.iter().map(|way| self.exchange_with(way))).await;
+    }
+
+    async fn exchange_with(&self, way: &PeerConnections) {
+        let asked = way.urgent.call(STATUS_PATH, encode_peer_list(&self.us.peers().current()));
+        match tokio::time::timeout(EXCHANGE_TIMEOUT, asked).await {
+            Ok(Ok(answer)) if !self.us.has_stopped() => {
+                let Ok((list, avoids_leadership)) = decode_node_status(&answer) else { return };
+                self.avoiding_leadership.lock().insert(way.peer.node, avoids_leadership);
+                self.us.peers().adopt(list).await;
+            }
+            Ok(Err(status)) if is_refusal_as_removed(&status) => self.us.peers().note_refused_as_removed(),
+            // The peer is down, or runs a release without this call.
+            _ => {}
+        }
+    }
+
+    async fn greet_peers(&self) -> Result<()> {
+        let ways = self.ways.all();
+        let answers = join_all(ways.iter().map(|way| way.urgent.call(HELLO_PATH, Bytes::new()))).await;
+        // In a cluster whose nodes have changed, the address of a node that is gone may serve something else by now.
+        let is_confirmed = self.us.peers().current().version > 0 && answers.iter().any(|answer| answer.is_ok());
+        for (way, answer) in ways.iter().zip(answers) {
+            let Err(status) = answer else { continue };
+            if is_refusal_as_removed(&status) {
+                self.us.peers().note_refused_as_removed();
+            }
+            match permanent_refusal(way, &status).await {
+                Some(what) if is_confirmed && status.code() != Code::PermissionDenied => {
+                    tracing::warn!(node = way.peer.node.0, what, "another process answers at a node's address");
+                }
+                Some(what) => return Err(Error::NotOneOfThem { node: way.peer.node, what }),
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that no other process runs as this node, by calling the address that the cluster has recorded for it.
+    /// Peers would accept a node started from a copied data directory, and both it and the original would vote. The
+    /// copy detects this because the original answers the call. A missing response proves nothing, since some networks
+    /// do not let a node reach its own address.
+    async fn check_no_other_process_has_node_id(&self) -> Result<()> {
+        let Some(address) = self.us.own_recorded_address() else { return Ok(()) };
+        let node = self.us.node();
+        match LazyChannel::for_peer(&self.us, node, &address)?.call(HELLO_PATH, Bytes::new()).await {
+            Ok(life) if life != self.us.process_nonce() => Err(Error::Twin { node, address }),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The reason for a failed greeting, if it is one that keeps this node out of the cluster.
+async fn permanent_refusal(way: &PeerConnections, status: &Status) -> Option<String> {
+    let node = way.peer.node.0;
+    if is_from_older_build(status) {
+        // This peer still runs an old build because an upgrade skipped it. That must not keep the upgraded nodes from
+        // starting.
+        tracing::warn!(node, "a peer is excluded from the cluster until it is upgraded to a newer build");
+        return None;
+    }
+    let refusal = match is_refusal(status) {
+        true => Some(status.message().to_string()),
+        false => way.urgent.diagnose_refusal().await,
+    };
+    if refusal.is_none() {
+        tracing::info!(node, %status, "a node is not reachable yet");
+    }
+    refusal
+}
