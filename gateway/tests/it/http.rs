@@ -172,3 +172,13 @@ async fn every_operation_responds_to_any_input() {
     }
     node.drain().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hello_without_a_version_is_told_which_field_is_missing() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    let answer = post(&node, "hello", "", json!({"token": "any"})).await;
+    assert_eq!(answer.refused(), "bad_version");
+    assert_eq!(answer.json["error"]["message"], "the field `version` of hello is missing or 0: set it to 1");
+    node.drain().await;
+}

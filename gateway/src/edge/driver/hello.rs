@@ -120,6 +120,11 @@ fn device_from_hello(gateway: &Gateway, connection: &Connection, request: proto:
 }
 
 fn check(request: &proto::Hello) -> Result<(), RequestError> {
+    // Protobuf and the JSON mapping both read an absent field as 0.
+    if request.version == 0 {
+        let message = format!("the field `version` of hello is missing or 0: set it to {}", frame::VERSION);
+        return Err(RequestError::new(Code::BadVersion, message));
+    }
     if request.version < u32::from(frame::VERSION) {
         return Err(RequestError::new(
             Code::BadVersion,
