@@ -57,6 +57,8 @@ pub struct AbuseConfig {
     /// Rate limit on wrong passwords for one account from all addresses. Once it is exceeded, each address gets fewer
     /// attempts.
     pub account_login_failures: Rate,
+    /// Wrong service keys from one address.
+    pub address_service_key_failures: Rate,
     /// Rate limit on the requests of one connection.
     pub connection_requests: Rate,
     /// Rate limit on the requests of one user.
@@ -91,6 +93,7 @@ impl Default for AbuseConfig {
             address_login_failures: rate(100, 300),
             address_account_login_failures: rate(10, 300),
             account_login_failures: rate(100, 3600),
+            address_service_key_failures: rate(100, 300),
             connection_requests: rate(50_000, 10),
             user_requests: rate(100_000, 10),
             user_messages: rate(10_000, 10),

@@ -55,6 +55,7 @@ pub(super) struct AddressUsage {
     pub(super) traffic: TrafficBuckets,
     pub(super) failures: TokenBucket,
     pub(super) registrations: TokenBucket,
+    pub(super) service_key_failures: TokenBucket,
     /// When a log line about this address was last written.
     pub(super) logged: Option<Instant>,
 }
@@ -81,7 +82,8 @@ fn governor_quota(rate: Rate) -> Option<Quota> {
 impl Expiring for AddressState {
     fn has_expired(&self, now: Instant) -> bool {
         let usage = self.usage.lock();
-        usage.traffic.is_full(now) && usage.failures.is_full(now) && usage.registrations.is_full(now)
+        let buckets = [usage.failures, usage.registrations, usage.service_key_failures];
+        usage.traffic.is_full(now) && buckets.iter().all(|bucket| bucket.is_full(now))
     }
 }
 

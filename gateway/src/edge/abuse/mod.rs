@@ -6,13 +6,15 @@
 //! | `client` | [`Client`], the limits that apply to one connection or HTTP request |
 //! | `address`, `traffic` | the state of an address; the cost of a request |
 //! | `passwords`, `lane` | limits on wrong passwords, and fair queueing for password hashing |
+//! | `service_keys` | the limit on wrong service keys |
 //! | `overload` | overload detection and load shedding |
 //! | `bucket`, `table` | token buckets, and bounded tables of them |
 //!
 //! Invariants:
 //!
 //! - An address in `abuse.shared_addresses` is exempt from per-address limits, since it may be a load balancer.
-//! - Requests that exceed a rate limit are delayed. Only connections, registrations and password guesses are refused.
+//! - Requests that exceed a rate limit are delayed. Only connections, registrations, and guesses of passwords
+//!   or service keys are refused.
 //! - Failed logins from other IP addresses never lock a user out of their account.
 
 mod address;
@@ -22,6 +24,7 @@ mod lane;
 mod limiter;
 mod overload;
 mod passwords;
+mod service_keys;
 mod table;
 mod traffic;
 

@@ -97,7 +97,7 @@ async fn answer(calls: &ApiState, name: &str, request: Request) -> Result<String
     let body = encode_frame_body(&gateway, operation, &parse_json_body(&said)?)?;
     let token = match operation.about().who {
         Who::Anybody => token,
-        _ => gateway.resolve_bearer(&token, act_as.as_deref()).await?,
+        _ => gateway.resolve_bearer(address, &token, act_as.as_deref()).await?,
     };
     let request = SingleRequest::open(&gateway, address, &token, operation, body).await?;
     if refuses_administrators {

@@ -5,6 +5,7 @@
 //! a short credential (a token proof). If there is no remote core node, or it does not respond, this gateway verifies
 //! the signature.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -116,7 +117,12 @@ impl Gateway {
     /// Returns the token that authenticates one HTTP request. If `bearer` is a service key, a core node exchanges it
     /// for a token. That token acts as the user named by `act_as`, or else as the service key itself. Any other
     /// credential is returned unchanged.
-    pub(crate) async fn resolve_bearer(&self, bearer: &str, act_as: Option<&str>) -> Result<String, RequestError> {
+    pub(crate) async fn resolve_bearer(
+        &self,
+        from: IpAddr,
+        bearer: &str,
+        act_as: Option<&str>,
+    ) -> Result<String, RequestError> {
         if !is_service_key(bearer) {
             let needs_key =
                 || RequestError::new(Code::Forbidden, "Skein-Act-As needs a service key as the bearer token");
@@ -125,7 +131,8 @@ impl Gateway {
         }
         let request = proto::ExchangeServiceKey { key: bearer.into(), act_as: act_as.unwrap_or_default().into() };
         let body = encode(&request).freeze();
-        let answer = self.core().clone().answer(Caller::NOBODY, Operation::ExchangeServiceKey, body).await?;
+        let exchange = self.core().clone().answer(Caller::NOBODY, Operation::ExchangeServiceKey, body);
+        let answer = self.limiter().limit_service_key_check(from, exchange).await?;
         Ok(parse::<proto::Tokens>(answer)?.access_token)
     }
 

@@ -7,6 +7,7 @@ mod connections;
 mod logins;
 mod proxies;
 mod senders;
+mod service_keys;
 
 use std::net::SocketAddr;
 
