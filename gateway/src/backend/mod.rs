@@ -12,6 +12,7 @@
 //! | `local` | this process's services, shards and metadata |
 //! | `handlers` | one function per operation, grouped by feature |
 //! | `in_process`, `remote` | the two implementations of [`Core`] |
+//! | `ipconf` | the list of gateways that clients may connect to |
 //! | `link` | the protocol between a gateway process and a core process |
 //!
 //! Invariant: nothing here imports `edge`. Handlers see a [`Caller`], never a connection or a session.
@@ -22,6 +23,7 @@ mod entry_encoder;
 pub(crate) mod handlers;
 mod handles;
 mod in_process;
+pub(crate) mod ipconf;
 pub(crate) mod link;
 pub(crate) mod local;
 mod missed;

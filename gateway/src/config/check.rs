@@ -21,6 +21,7 @@ impl Config {
     pub fn check(&self) -> Result<(), InvalidKey> {
         self.check_roles()?;
         self.check_addresses()?;
+        self.ipconf.check()?;
         self.check_sizes()?;
         self.check_memory()?;
         self.check_retention()?;

@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 mod abuse;
 mod auth;
 mod check;
+mod ipconf;
 mod limits;
 mod load;
 mod media;
@@ -34,6 +35,7 @@ mod web;
 
 pub use abuse::{AbuseConfig, Network, Rate};
 pub use auth::{AuthConfig, Deletion, Registration};
+pub use ipconf::IpConfConfig;
 pub use limits::text_of as limit_text;
 pub use load::{ConfigError, NOT_KEYS, Sources, keys_of, load};
 pub use media::{MediaConfig, MediaStoreName, S3Config};
@@ -92,6 +94,9 @@ pub struct Config {
     pub core: CoreConfig,
     /// Settings of a standalone gateway.
     pub gateway: GatewayConfig,
+    /// How `GET /v1/ipconf` lists this process's gateway.
+    #[serde(default)]
+    pub ipconf: IpConfConfig,
     /// Settings of the journal, the write-ahead log that all shards of a node share.
     pub journal: JournalConfig,
     /// Settings of the shards: batching, queues, segment files and caches.
@@ -383,6 +388,7 @@ impl Default for Config {
             },
             core: CoreConfig { listen: None },
             gateway: GatewayConfig { cores: Vec::new() },
+            ipconf: IpConfConfig::default(),
             journal: JournalConfig {
                 file_bytes: Size(journal.file_bytes),
                 block_bytes_max: Size(journal.block_bytes_max as u64),

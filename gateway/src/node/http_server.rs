@@ -11,8 +11,11 @@ use tokio_util::sync::CancellationToken;
 use super::certificates::Certificates;
 use super::error::StartError;
 use super::port::Port;
+use crate::backend::ipconf::GatewayDirectory;
 use crate::config::Config;
-use crate::edge::http::{self, AllowedOrigins, ApiState, HttpState, Readiness, StatusPage, StatusQuery, Transfers};
+use crate::edge::http::{
+    self, AllowedOrigins, ApiState, HttpState, IpConfState, Readiness, StatusPage, StatusQuery, Transfers,
+};
 
 /// The HTTP port. It starts early, so that a node replaying its journal can be distinguished from a dead one.
 pub(super) struct HttpServer {
@@ -21,6 +24,7 @@ pub(super) struct HttpServer {
     pub(super) admin_addr: Option<SocketAddr>,
     pub(super) readiness: Arc<Readiness>,
     pub(super) calls: Arc<ApiState>,
+    pub(super) directory: Arc<GatewayDirectory>,
     pub(super) transfers: Arc<Transfers>,
     stop: CancellationToken,
     serving: JoinHandle<()>,
@@ -44,11 +48,14 @@ impl HttpServer {
         let (readiness, stop, metrics) =
             (Arc::new(Readiness::starting()), CancellationToken::new(), http::metrics::install_recorder());
         let (calls, transfers) = (Arc::<ApiState>::default(), Arc::<Transfers>::default());
+        let directory = Arc::<GatewayDirectory>::default();
+        let trusted_proxies = config.abuse.forwarded_for_from.as_slice().into();
         let pages = HttpState {
             readiness: readiness.clone(),
             metrics: metrics.clone(),
             status,
             calls: calls.clone(),
+            ipconf: IpConfState { directory: directory.clone(), trusted_proxies },
             transfers: transfers.clone(),
             origins: AllowedOrigins::from_config(config),
             has_admin_listener: admin_addr.is_some(),
@@ -66,12 +73,18 @@ impl HttpServer {
             admin_addr,
             readiness,
             calls,
+            directory,
             transfers,
             stop,
             serving,
             watching,
             upkeep: tokio::spawn(http::metrics::run_histogram_upkeep(metrics)),
         })
+    }
+
+    /// Runs a background task until the HTTP port is closed.
+    pub(super) fn spawn_until_closed(&self, task: impl Future<Output = ()> + Send + 'static) {
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(task));
     }
 
     pub(super) async fn close(mut self) {

@@ -63,6 +63,7 @@ mod credentials;
 pub mod data_dir;
 mod error;
 mod http_server;
+mod ipconf;
 mod keys;
 mod level;
 mod media;
@@ -396,6 +397,7 @@ impl PreparedNode {
         let (services, tails) = (core.services.clone(), core.tails.clone());
         let gateway = Gateway::new(core.clone(), tokens, core.limits.clone(), &config.abuse, core.clock.clone());
         core.deliver_to(&gateway);
+        ipconf::start_on_node(&config, client_addr, &http_server, &gateway, &core);
         let gateways = match gateways_port {
             Some(port) => Some(LinkServer::serve(port.listen()?, certificates.peer_tls_config(), core, identity.node)),
             None => None,
@@ -463,6 +465,7 @@ impl PreparedNode {
             about,
             level: self.level.clone(),
             followers: Default::default(),
+            directory: self.http_server.directory.clone(),
             count_connections: Default::default(),
         }))
     }

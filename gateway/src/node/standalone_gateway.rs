@@ -79,6 +79,7 @@ impl GatewayNode {
         let _ = running.set((cores.clone(), Arc::downgrade(&gateway)));
         let accepting = tokio::spawn(gateway.clone().serve(client_port.listen()?, tls));
         http_server.calls.set_gateway(&gateway);
+        super::ipconf::start_on_gateway(&config, client_addr, &http_server, &gateway, &cores);
         http_server
             .readiness
             .serve(readiness_probes(cores.clone()), "this gateway is not connected to a core node")
@@ -120,7 +121,8 @@ impl GatewayNode {
     /// Shuts down gracefully: asks clients to reconnect elsewhere, finishes requests in flight, and stops.
     pub async fn drain(self) {
         self.http_server.readiness.drain();
-        self.gateway.drain(self.drain_timeout).await;
+        // The gateway is marked as draining before its listing is sent, because `biased` polls in this order.
+        tokio::join!(biased; self.gateway.drain(self.drain_timeout), self.cores.exchange_listings(&self.http_server.directory));
         self.accepting.abort();
         self.http_server.close().await;
     }

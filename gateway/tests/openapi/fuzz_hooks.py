@@ -35,6 +35,9 @@ keeps_generated_ids = cycle([False, False, False, True])
 def before_load_schema(context: HookContext, raw_schema: dict[str, Any]) -> None:
     """Records the request schemas, and leaves out the operations that make the node call a URL."""
     for path, item in list(raw_schema["paths"].items()):
+        if "post" not in item:
+            request_schemas[path] = {"type": "object", "properties": {}}
+            continue
         schema = item["post"]["requestBody"]["content"]["application/json"]["schema"]
         request_schemas[path] = resolve_references(schema, raw_schema["components"]["schemas"])
         if '"url":' in json.dumps(request_schemas[path]):

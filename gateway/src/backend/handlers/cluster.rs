@@ -22,6 +22,7 @@ use super::account::device;
 use super::member::receipt;
 use super::{Answer, presence};
 use crate::backend::Caller;
+use crate::backend::ipconf::{LISTINGS_REQUEST, listings_for_peer};
 use crate::backend::local::about::NodeMetadata;
 use crate::backend::local::{LocalCore, gateway_status};
 use crate::wire::body::{encode, parse};
@@ -42,6 +43,9 @@ pub(crate) fn serve_peers(core: &Arc<LocalCore>) {
 
 async fn handle_peer_request(core: Weak<LocalCore>, mut question: Bytes) -> Result<Bytes, String> {
     let core = core.upgrade().ok_or("the node is stopping")?;
+    if question[..] == LISTINGS_REQUEST {
+        return Ok(listings_for_peer(&core));
+    }
     let operation = question.try_get_u16_le().ok().and_then(Operation::from_number);
     let answer = match operation {
         Some(Operation::LookAtCluster) => cluster_report(&core, Caller::NOBODY, question).await,

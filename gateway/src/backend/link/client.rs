@@ -68,8 +68,8 @@ pub(crate) struct CoreLink {
     leads: Mutex<Option<Arc<Leaders>>>,
     /// Counts messages sent to this core node because it is the leader of their shard.
     led: Counter,
-    /// Keeps the connection open.
-    _channel: Channel,
+    /// The connection, which stays open while the link exists.
+    channel: Channel,
 }
 
 /// The sender of a batch of messages.
@@ -166,7 +166,7 @@ impl CoreLink {
             broken: CancellationToken::new(),
             leads: Mutex::default(),
             led: counter!("skein_sends_to_leaders_total", "node" => node.to_string()),
-            _channel: channel.clone(),
+            channel: channel.clone(),
         });
         for (path, stream) in
             [(SENDS_METHOD_PATH, &line.sends), (READS_METHOD_PATH, &line.reads), (SENDS_METHOD_PATH, &line.receipts)]
@@ -184,6 +184,11 @@ impl CoreLink {
     /// The id of the node at the other end of the link.
     pub(crate) fn node(&self) -> NodeId {
         self.node
+    }
+
+    /// The connection to the core node.
+    pub(super) fn channel(&self) -> &Channel {
+        &self.channel
     }
 
     /// The shard leaders, if the core has reported them.
@@ -470,7 +475,7 @@ fn mismatched_response() -> RequestError {
 }
 
 /// Returns a connected gRPC client.
-async fn ready_grpc_client(channel: &Channel) -> Result<Grpc<Channel>, Status> {
+pub(super) async fn ready_grpc_client(channel: &Channel) -> Result<Grpc<Channel>, Status> {
     let mut grpc = Grpc::new(channel.clone())
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);

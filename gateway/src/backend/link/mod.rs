@@ -12,7 +12,7 @@
 //! |---|---|
 //! | gateway | `client`, `request_stream`, `watermarks` |
 //! | core | `server`, `requests`, `live_queue`, `progress` |
-//! | both | `transport`, `codec`, `batches`, `convert`, `entry`, `subscribers`, `leaders`, `status_report` |
+//! | both | `transport`, `codec`, `batches`, `convert`, `entry`, `subscribers`, `leaders`, `listings`, `status_report` |
 //!
 //! Invariants:
 //!
@@ -34,6 +34,7 @@ mod codec;
 mod convert;
 mod entry;
 mod leaders;
+mod listings;
 mod live_queue;
 mod progress;
 mod request_stream;
@@ -81,4 +82,5 @@ const LINK_ID_METADATA_KEY: &str = "skein-link";
 const HELLO_METHOD_PATH: &str = "/skein.Core/Hello";
 const SENDS_METHOD_PATH: &str = "/skein.Core/Sends";
 const READS_METHOD_PATH: &str = "/skein.Core/Reads";
+const LISTINGS_METHOD_PATH: &str = "/skein.Core/Listings";
 const LIVE_METHOD_PATH: &str = "/skein.Core/Live";

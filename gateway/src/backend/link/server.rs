@@ -32,12 +32,13 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::batches::in_batches;
 use super::codec::ProstCodec;
+use super::listings::ListingsMethod;
 use super::live_queue::LiveQueue;
 use super::progress::ProgressUpdates;
 use super::requests::{ReadyResponse, RequestHandler};
 use super::{
-    HELLO_METHOD_PATH, LINK_ID_METADATA_KEY, LIVE_METHOD_PATH, MESSAGE_BYTES_MAX, READS_METHOD_PATH, SENDS_METHOD_PATH,
-    proto, status_report, transport,
+    HELLO_METHOD_PATH, LINK_ID_METADATA_KEY, LISTINGS_METHOD_PATH, LIVE_METHOD_PATH, MESSAGE_BYTES_MAX,
+    READS_METHOD_PATH, SENDS_METHOD_PATH, proto, status_report, transport,
 };
 use crate::backend::Core;
 use crate::backend::local::LocalCore;
@@ -178,6 +179,10 @@ impl Service<http::Request<Body>> for LinkService {
                 }
                 HELLO_METHOD_PATH => {
                     grpc::<proto::Greeted, proto::Greeting>().unary(HelloMethod(called), request).await
+                }
+                LISTINGS_METHOD_PATH => {
+                    let method = ListingsMethod(called.served.core.directory.clone());
+                    grpc::<proto::Listings, proto::Listing>().unary(method, request).await
                 }
                 _ => Status::unimplemented("unknown gateway-to-core method").into_http(),
             })

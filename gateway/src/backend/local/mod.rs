@@ -23,6 +23,7 @@ use self::auditor::AuditSamples;
 use self::exports::Exports;
 use self::gateway_status::ConnectedGatewayStatuses;
 use super::handles::GatewayHandle;
+use super::ipconf::GatewayDirectory;
 use crate::auth::{RegistrationPolicy, Tokens};
 use crate::config::Deletion;
 use crate::wire::convert;
@@ -51,6 +52,8 @@ pub(crate) struct LocalCore {
     pub(crate) level: NodeLevel,
     /// The standalone gateways that receive live deliveries from this core node.
     pub(crate) followers: ConnectedGatewayStatuses,
+    /// The gateways that clients may connect to.
+    pub(crate) directory: Arc<GatewayDirectory>,
     /// Counts the connections of the gateway in this process.
     pub(crate) count_connections: OnceLock<Box<dyn Fn() -> usize + Send + Sync>>,
 }

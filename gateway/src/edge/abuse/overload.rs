@@ -65,11 +65,15 @@ impl LoadShedder {
         }
     }
 
+    /// Whether the gateway is overloaded.
+    pub(crate) fn is_shedding(&self) -> bool {
+        self.detector.lock().is_shedding(Instant::now())
+    }
+
     /// Whether this request must be dropped or deferred because of overload. If so, it is counted in the metrics.
     pub(crate) fn should_shed(&self, operation: Operation) -> bool {
         use Operation::{AskPresence, History, Typing, WatchPresence};
-        let sheds = matches!(operation, Typing | AskPresence | WatchPresence | History)
-            && self.detector.lock().is_shedding(Instant::now());
+        let sheds = matches!(operation, Typing | AskPresence | WatchPresence | History) && self.is_shedding();
         if sheds {
             metrics::counter!("skein_requests_shed_total", "operation" => operation.name()).increment(1);
         }
@@ -83,7 +87,7 @@ impl LoadShedder {
             tokio::time::timeout(READ_WAIT_MAX, Arc::clone(&self.turns).acquire_owned()).await.map_err(overloaded)?;
         let began = Instant::now();
         let answer = answer.await;
-        if self.detector.lock().is_shedding(Instant::now()) {
+        if self.is_shedding() {
             let rest = (began.elapsed() * READ_COOLDOWN_FACTOR).min(READ_COOLDOWN_MAX);
             tokio::spawn(async move {
                 tokio::time::sleep(rest).await;

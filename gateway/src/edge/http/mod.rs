@@ -27,6 +27,7 @@ mod admin;
 mod api;
 mod conditional;
 mod forwarded;
+mod ipconf;
 mod listener;
 mod media;
 pub(crate) mod metrics;
@@ -40,6 +41,7 @@ mod upgrade;
 mod web;
 
 pub(crate) use api::ApiState;
+pub(crate) use ipconf::IpConfState;
 pub(crate) use media::{LocalMedia, Transfers};
 pub(crate) use origin::AllowedOrigins;
 pub(crate) use ready::{ProbeShardsFn, Readiness, ShardProbe};
@@ -55,6 +57,7 @@ pub(crate) struct HttpState {
     /// Builds the response body of `/status` from the current state.
     pub status: Arc<dyn Fn(StatusQuery) -> StatusPage + Send + Sync>,
     pub calls: Arc<ApiState>,
+    pub ipconf: IpConfState,
     pub transfers: Arc<Transfers>,
     pub origins: AllowedOrigins,
     /// Whether metrics, status and administrators' requests are served on a separate listener.
@@ -113,6 +116,7 @@ fn api_routes(refuses_administrators: bool) -> Router<HttpState> {
     Router::new()
         .route("/v1/{operation}", post(api::call))
         .route_layer(from_fn_with_state(refuses_administrators, admin::refuse_if_moved))
+        .route(ipconf::PATH, get(ipconf::list_gateways))
         .route_layer(from_fn(server::close_unless_kept_alive))
         .route("/openapi.json", get(openapi::page))
 }

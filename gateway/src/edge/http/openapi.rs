@@ -17,6 +17,7 @@ use serde_json::{Map, Value as Json, json};
 
 use self::schemas::{Schemas, json_content, schema_ref};
 use super::api::status_of;
+use super::ipconf;
 use crate::wire::operation::{About, Operation, Who};
 use crate::wire::scope::ForBots;
 use crate::wire::service_scope::ServiceScope;
@@ -40,6 +41,9 @@ fn build_document() -> Json {
     let refusal = json!({"type": "object", "required": ["error"], "properties": {"error": schema_ref("Error")}});
     let mut components = schemas.build_components();
     components.insert("Refusal".into(), refusal);
+    let mut paths: Map<_, _> = Operation::requests().map(path).collect();
+    let refused = |code: Code| error_response(status_of(code).as_u16(), &[code.name()]);
+    paths.insert(ipconf::PATH.into(), ipconf::openapi_path_item(refused));
     json!({
         "openapi": "3.1.0",
         "info": {
@@ -48,7 +52,7 @@ fn build_document() -> Json {
             "description": "Every operation of the client protocol as a POST request; see docs/protocol.md. \
                 A 64-bit integer is a number up to 2^53, and a decimal string beyond that.",
         },
-        "paths": Operation::requests().map(path).collect::<Map<_, _>>(),
+        "paths": paths,
         "components": {
             "schemas": components,
             "parameters": {"ActAs": act_as_parameter()},
@@ -111,8 +115,13 @@ fn act_as_parameter() -> Json {
 fn error_codes_by_status(operation: Operation) -> BTreeMap<u16, Vec<&'static str>> {
     let mut statuses = BTreeMap::<_, Vec<_>>::new();
     let act_as_codes: &[Code] = if operation.about().who == Who::User { &ACT_AS_ERROR_CODES } else { &[] };
+    // Any request with a bearer token is refused if that is a service key, and its address has sent too many wrong ones.
+    let has_bearer = operation.about().who != Who::Anybody;
     let refuses = |code: &&Code| {
-        operation.may_refuse_with(**code) || SIZE_ERROR_CODES.contains(code) || act_as_codes.contains(code)
+        (has_bearer && **code == Code::RateLimited)
+            || operation.may_refuse_with(**code)
+            || SIZE_ERROR_CODES.contains(code)
+            || act_as_codes.contains(code)
     };
     for code in Code::ALL.iter().filter(refuses) {
         statuses.entry(status_of(*code).as_u16()).or_default().push(code.name());
@@ -149,8 +158,9 @@ mod tests {
     fn the_document_has_every_operation_and_no_dangling_reference() {
         let document = build_document();
         let paths = document["paths"].as_object().unwrap();
-        assert_eq!(paths.len(), Operation::requests().count());
-        for (path, item) in paths {
+        assert_eq!(paths.len(), Operation::requests().count() + 1);
+        assert_eq!(paths[ipconf::PATH]["get"]["security"], json!([]));
+        for (path, item) in paths.iter().filter(|(path, _)| *path != ipconf::PATH) {
             let post = &item["post"];
             assert_eq!(path.strip_prefix("/v1/"), post["operationId"].as_str());
             assert!(post["requestBody"]["content"]["application/json"]["schema"]["$ref"].is_string());

@@ -45,6 +45,7 @@ async fn start() -> Server {
         metrics: metrics::install_recorder(),
         status: Arc::new(status),
         calls: Arc::default(),
+        ipconf: IpConfState::default(),
         transfers: Arc::default(),
         origins: AllowedOrigins::default(),
         has_admin_listener: false,

@@ -15,6 +15,7 @@ mod catch_up;
 mod core_handle;
 mod deliver;
 mod gateway;
+mod listing;
 mod metrics;
 mod registry;
 mod scheduler;

@@ -1,0 +1,139 @@
+//! The order in which a client should try the gateways. A pure function: chance is an argument.
+//!
+//! Healthy gateways come first. Among them, those near the client come first unless they are crowded. The rest of the
+//! order is random, weighted by how far each gateway is below a common target load.
+//!
+//! Load reports are seconds old. If the least loaded gateway were always first, it would get every client until its
+//! next report, and the load would swing from gateway to gateway. `simulation` compares the two rules.
+
+use std::cmp::Reverse;
+
+/// The target load is this multiple of the mean load. A lower value evens out the load sooner, and a higher one
+/// tolerates older reports.
+const TARGET_LOAD_FACTOR: f64 = 1.25;
+/// Random choice alone makes loads differ by about the square root of the mean. The target load is raised by this
+/// multiple of that, so that the ranking does not amplify such differences.
+const NOISE_MARGIN_FACTOR: f64 = 10.0;
+/// The target load is also raised by the mean growth in this many seconds. While many clients connect at once, reports
+/// differ mostly by their age, and this makes the ranking share the clients almost evenly.
+const GROWTH_HORIZON_SECONDS: f64 = 30.0;
+/// A gateway is never crowded if its load exceeds the lowest load by less than this.
+const CROWDED_MARGIN_CONNECTIONS: f64 = 200.0;
+/// Beyond the margin, each client tolerates a random excess of up to this part of the lowest load. With one threshold
+/// for all, the nearby clients would all turn to a gateway, and away from it, at the same time.
+const CROWDED_EXCESS_MAX: f64 = 0.1;
+
+/// A gateway, as seen by one client.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Candidate {
+    pub(super) is_healthy: bool,
+    pub(super) proximity: Proximity,
+    pub(super) connections: u64,
+    /// The connections that it has recently gained per second.
+    pub(super) growth: u64,
+    /// The gateway's capacity, relative to that of the others. At least 1.
+    pub(super) weight: u32,
+}
+
+/// How near a gateway is to a client, in ascending order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Proximity {
+    Elsewhere,
+    SameZone,
+    SameNetwork,
+}
+
+/// Returns the indexes of `candidates`, best first. `chance` returns random numbers in [0, 1).
+pub(super) fn rank(candidates: &[Candidate], mut chance: impl FnMut() -> f64) -> Vec<usize> {
+    let loads = Loads::of(candidates);
+    let crowded_above = loads.lowest * (1.0 + CROWDED_EXCESS_MAX * chance()) + CROWDED_MARGIN_CONNECTIONS;
+    let mut order = Vec::with_capacity(candidates.len());
+    for (index, candidate) in candidates.iter().enumerate() {
+        let proximity = if loads.load(candidate) > crowded_above { Proximity::Elsewhere } else { candidate.proximity };
+        // Of several exponentially distributed numbers, each is the smallest with a probability that is proportional to
+        // its rate.
+        let draw = -(1.0 - chance()).ln() / loads.headroom(candidate);
+        order.push((Reverse((candidate.is_healthy, proximity)), draw, index));
+    }
+    order.sort_by(|a, b| a.0.cmp(&b.0).then(a.1.total_cmp(&b.1)));
+    order.into_iter().map(|(.., index)| index).collect()
+}
+
+/// The loads of the gateways that compete for new clients. A load is a number of connections, scaled to a gateway of
+/// average weight.
+struct Loads {
+    mean_weight: f64,
+    lowest: f64,
+    target: f64,
+}
+
+impl Loads {
+    fn of(candidates: &[Candidate]) -> Loads {
+        let is_any_healthy = candidates.iter().any(|candidate| candidate.is_healthy);
+        let (mut count, mut weights, mut connections, mut growth) = (0.0, 0.0, 0.0, 0.0);
+        let mut lowest_per_weight = f64::INFINITY;
+        for candidate in candidates.iter().filter(|candidate| candidate.is_healthy == is_any_healthy) {
+            count += 1.0;
+            weights += f64::from(candidate.weight);
+            connections += candidate.connections as f64;
+            growth += candidate.growth as f64;
+            lowest_per_weight = lowest_per_weight.min(candidate.connections as f64 / f64::from(candidate.weight));
+        }
+        let (mean_weight, mean) = (weights / count, connections / count);
+        let margin = NOISE_MARGIN_FACTOR * mean.sqrt() + GROWTH_HORIZON_SECONDS * growth / count;
+        Loads { mean_weight, lowest: lowest_per_weight * mean_weight, target: TARGET_LOAD_FACTOR * mean + margin }
+    }
+
+    fn load(&self, candidate: &Candidate) -> f64 {
+        candidate.connections as f64 * self.mean_weight / f64::from(candidate.weight)
+    }
+
+    /// A positive number, proportional to the connections that the gateway can take before it reaches the target load.
+    fn headroom(&self, candidate: &Candidate) -> f64 {
+        (self.target - self.load(candidate)).max(1.0) * f64::from(candidate.weight)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngExt, SeedableRng};
+
+    use super::*;
+
+    const IDLE: Candidate =
+        Candidate { is_healthy: true, proximity: Proximity::Elsewhere, connections: 0, growth: 0, weight: 100 };
+
+    /// The percentage of clients for which the first candidate is ranked first.
+    fn percent_first(candidates: &[Candidate]) -> usize {
+        let mut random = StdRng::seed_from_u64(1);
+        (0..10_000).filter(|_| rank(candidates, || random.random())[0] == 0).count() / 100
+    }
+
+    #[test]
+    fn health_comes_before_the_network_and_the_network_before_the_zone() {
+        let in_network = Candidate { proximity: Proximity::SameNetwork, connections: 100, ..IDLE };
+        let in_zone = Candidate { proximity: Proximity::SameZone, connections: 50, ..IDLE };
+        let degraded = Candidate { is_healthy: false, ..in_network };
+        assert_eq!(rank(&[degraded, IDLE, in_zone, in_network], || 0.5), [3, 2, 1, 0]);
+        assert_eq!(rank(&[degraded], || 0.0), [0]);
+        assert!(rank(&[], || 0.5).is_empty());
+    }
+
+    #[test]
+    fn a_crowded_gateway_is_not_preferred_for_being_near() {
+        let near = |connections| Candidate { proximity: Proximity::SameZone, connections, ..IDLE };
+        let other = Candidate { connections: 10_000, ..IDLE };
+        assert_eq!(percent_first(&[near(10_200), other]), 100);
+        assert!(percent_first(&[near(12_000), other]) < 45);
+    }
+
+    #[test]
+    fn new_clients_are_shared_by_weight_and_by_free_capacity() {
+        let with = |connections, weight| Candidate { connections, weight, ..IDLE };
+        assert!((72..78).contains(&percent_first(&[with(0, 300), with(0, 100)])));
+        assert!((72..78).contains(&percent_first(&[with(30_000, 300), with(10_000, 100)])));
+        assert!((60..70).contains(&percent_first(&[with(9000, 100), with(11_000, 100)])));
+        assert_eq!(percent_first(&[with(u64::MAX, 1), with(0, u32::MAX)]), 0);
+    }
+}

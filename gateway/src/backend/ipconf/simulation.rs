@@ -1,0 +1,157 @@
+//! A seeded simulation of 100,000 clients that choose among 10 gateways by [`rank`], from stale load reports.
+//!
+//! Time advances in seconds. Each gateway's report is 2 to 5 seconds old, so it is staler than a listing can be. Every
+//! second, a share of the clients disconnects and asks again.
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use super::ranking::{Candidate, Proximity, rank};
+
+const CLIENTS: u64 = 100_000;
+const GATEWAYS: usize = 10;
+/// The mean duration of a connection.
+const CONNECTION_SECONDS: f64 = 300.0;
+/// The permitted difference between a gateway's load and the mean.
+const IMBALANCE_MAX: f64 = 0.15;
+
+/// The connections of each gateway, or `None` while it is down.
+type Snapshot = [Option<u64>; GATEWAYS];
+/// Returns the index of the candidate that a client connects to.
+type Policy = fn(&[Candidate], &mut StdRng) -> usize;
+
+struct Simulation {
+    random: StdRng,
+    policy: Policy,
+    /// The share of the clients that prefer the zone of the first three gateways.
+    share_in_zone: f64,
+    current: Snapshot,
+    /// The state at the end of each past second.
+    history: Vec<Snapshot>,
+}
+
+fn ranked_first(candidates: &[Candidate], random: &mut StdRng) -> usize {
+    rank(candidates, || random.random())[0]
+}
+
+fn least_loaded(candidates: &[Candidate], _: &mut StdRng) -> usize {
+    (0..candidates.len()).min_by_key(|index| candidates[*index].connections).unwrap()
+}
+
+impl Simulation {
+    /// Starts with empty gateways, to which all clients connect within `seconds`.
+    fn start(seed: u64, policy: Policy, share_in_zone: f64, seconds: u64) -> Simulation {
+        let (random, current) = (StdRng::seed_from_u64(seed), [Some(0); GATEWAYS]);
+        let mut simulation = Simulation { random, policy, share_in_zone, current, history: vec![current; 6] };
+        (0..seconds).for_each(|_| simulation.step(CLIENTS / seconds));
+        simulation
+    }
+
+    /// Runs one second, in which `arriving` clients connect besides those that reconnect.
+    fn step(&mut self, arriving: u64) {
+        let reconnecting = self.end_some_connections();
+        let (gateways, far) = self.stale_reports();
+        let mut near = far.clone();
+        near.iter_mut().take(3).for_each(|candidate| candidate.proximity = Proximity::SameZone);
+        for _ in 0..arriving + reconnecting {
+            let candidates = if self.random.random_bool(self.share_in_zone) { &near } else { &far };
+            let chosen = gateways[(self.policy)(candidates, &mut self.random)];
+            self.current[chosen] = self.current[chosen].map(|connections| connections + 1);
+        }
+        self.history.push(self.current);
+    }
+
+    fn end_some_connections(&mut self) -> u64 {
+        let mut total = 0;
+        for connections in self.current.iter_mut().flatten() {
+            // Between none and twice the expected number.
+            let ended = (*connections as f64 / CONNECTION_SECONDS * 2.0 * self.random.random::<f64>()).round() as u64;
+            *connections -= ended;
+            total += ended;
+        }
+        total
+    }
+
+    /// The running gateways and their reports. A dead gateway that is still listed is left out, because a client that
+    /// fails to reach it takes the next one.
+    fn stale_reports(&mut self) -> (Vec<usize>, Vec<Candidate>) {
+        let reported = (0..GATEWAYS).filter(|gateway| self.current[*gateway].is_some()).filter_map(|gateway| {
+            let second = self.history.len() - self.random.random_range(2..=5);
+            let connections = self.history[second][gateway]?;
+            let growth = connections.saturating_sub(self.history[second - 1][gateway].unwrap_or(0));
+            Some((
+                gateway,
+                Candidate { is_healthy: true, proximity: Proximity::Elsewhere, connections, growth, weight: 100 },
+            ))
+        });
+        reported.unzip()
+    }
+
+    /// Runs for `seconds`, and returns what happened to the load from the current state on.
+    fn run(&mut self, seconds: usize) -> Outcome {
+        let first = self.history.len() - 1;
+        (0..seconds).for_each(|_| self.step(0));
+        Outcome(self.history[first..].iter().map(deviations_from_mean).collect())
+    }
+}
+
+fn deviations_from_mean(snapshot: &Snapshot) -> Vec<f64> {
+    let running: Vec<f64> = snapshot.iter().flatten().map(|connections| *connections as f64).collect();
+    let mean = running.iter().sum::<f64>() / running.len() as f64;
+    running.iter().map(|connections| connections / mean - 1.0).collect()
+}
+
+/// For each second, each running gateway's relative deviation from the mean load.
+struct Outcome(Vec<Vec<f64>>);
+
+impl Outcome {
+    /// The largest deviation of any gateway at any time.
+    fn imbalance(&self) -> f64 {
+        self.0.iter().flatten().fold(0.0, |largest, deviation| deviation.abs().max(largest))
+    }
+
+    /// How often a gateway went from more than 5 % above the mean to more than 5 % below it, or back.
+    fn swings(&self) -> usize {
+        let swings_of = |gateway: usize| {
+            let outside = self.0.iter().map(|second| second[gateway]).filter(|deviation| deviation.abs() > 0.05);
+            outside.collect::<Vec<_>>().windows(2).filter(|pair| pair[0] * pair[1] < 0.0).count()
+        };
+        (0..self.0[0].len()).map(swings_of).sum()
+    }
+
+    fn assert_even_and_steady(&self, when: &str) {
+        let (imbalance, swings) = (self.imbalance(), self.swings());
+        println!("{when}: at most {:.1} % from the mean, {swings} swings", 100.0 * imbalance);
+        assert!(imbalance <= IMBALANCE_MAX && swings == 0, "{when}");
+    }
+}
+
+#[test]
+fn the_load_stays_even_through_a_cold_start_a_crash_and_a_restart() {
+    let mut simulation = Simulation::start(1, ranked_first, 0.0, 10);
+    simulation.run(120).assert_even_and_steady("after all clients connected within 10 s");
+
+    let orphans = simulation.current[0].take().unwrap();
+    simulation.step(orphans);
+    simulation.run(60).assert_even_and_steady("after a gateway crashed");
+
+    simulation.current[0] = Some(0);
+    simulation.step(0);
+    assert_eq!(simulation.run(240).swings(), 0, "the restarted gateway overshoots");
+    simulation.run(60).assert_even_and_steady("from four minutes after its restart");
+}
+
+#[test]
+fn the_load_stays_even_if_most_clients_prefer_one_zone() {
+    let mut simulation = Simulation::start(2, ranked_first, 0.7, 200);
+    simulation.run(300).assert_even_and_steady("with 70 % of the clients near 3 gateways");
+}
+
+/// Shows that the simulation detects what the ranking is meant to prevent.
+#[test]
+fn always_choosing_the_least_loaded_gateway_oscillates() {
+    let mut simulation = Simulation::start(3, least_loaded, 0.0, 100);
+    let outcome = simulation.run(300);
+    println!("least loaded: at most {:.1} % from the mean, {} swings", 100.0 * outcome.imbalance(), outcome.swings());
+    assert!(outcome.swings() > 10);
+}

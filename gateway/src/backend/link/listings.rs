@@ -1,0 +1,41 @@
+//! The `Listings` call: a gateway sends its own listing, and receives all listings that its core node knows.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures::future;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::server::UnaryService;
+use tonic::{Request, Response, Status};
+
+use super::client::{CoreLink, ready_grpc_client};
+use super::codec::ProstCodec;
+use super::{LISTINGS_METHOD_PATH, proto};
+use crate::backend::ipconf::{GatewayDirectory, Source};
+
+impl CoreLink {
+    /// Exchanges listings with the core node. A node of an older release refuses the call as unimplemented.
+    pub(crate) async fn exchange_listings(&self, directory: &GatewayDirectory) -> Result<(), Status> {
+        let mut grpc = ready_grpc_client(self.channel()).await?;
+        let Some(own) = directory.own_listing() else { return Ok(()) };
+        // Counting ages from the start of the call keeps a delayed reply from prolonging a listing.
+        let (began, path) = (Instant::now(), PathAndQuery::from_static(LISTINGS_METHOD_PATH));
+        let reply = grpc.unary(Request::new(own), path, ProstCodec::<_, proto::Listings>::default()).await?;
+        directory.record(reply.into_inner().listings, Source::Relayed, began);
+        Ok(())
+    }
+}
+
+/// The core node's end of the call.
+pub(super) struct ListingsMethod(pub(super) Arc<GatewayDirectory>);
+
+impl UnaryService<proto::Listing> for ListingsMethod {
+    type Response = proto::Listings;
+    type Future = future::Ready<Result<Response<proto::Listings>, Status>>;
+
+    fn call(&mut self, request: Request<proto::Listing>) -> Self::Future {
+        let now = Instant::now();
+        self.0.record(vec![request.into_inner()], Source::FirstHand, now);
+        future::ready(Ok(Response::new(self.0.listings_from(&[Source::FirstHand, Source::Relayed], now))))
+    }
+}

@@ -1,0 +1,30 @@
+//! A standalone gateway's exchange of listings with the core node that it follows.
+
+use std::sync::{Arc, Weak};
+
+use super::RemoteCore;
+use crate::backend::GatewayHandle;
+use crate::backend::ipconf::{EXCHANGE_TIMEOUT, GatewayDirectory, REFRESH_INTERVAL};
+
+impl<G: GatewayHandle> RemoteCore<G> {
+    /// Exchanges listings at regular intervals, for as long as `cores` exists.
+    pub(crate) async fn keep_exchanging_listings(cores: Weak<Self>, directory: Arc<GatewayDirectory>) {
+        while let Some(cores) = cores.upgrade() {
+            let next = tokio::time::Instant::now() + REFRESH_INTERVAL;
+            // Waiting for the link lets a gateway that has just connected report at once.
+            if cores.wait_for_link(next).await.is_some() {
+                cores.exchange_listings(&directory).await;
+            }
+            drop(cores);
+            tokio::time::sleep_until(next).await;
+        }
+    }
+
+    /// Exchanges listings once, in bounded time. After a failure, the known listings remain until they expire.
+    pub(crate) async fn exchange_listings(&self, directory: &GatewayDirectory) {
+        let Some(link) = self.current_link() else { return };
+        if let Ok(Err(status)) = tokio::time::timeout(EXCHANGE_TIMEOUT, link.exchange_listings(directory)).await {
+            tracing::debug!(error = status.message(), "cannot fetch the gateways that the core node knows");
+        }
+    }
+}

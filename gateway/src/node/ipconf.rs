@@ -1,0 +1,103 @@
+//! Lists a process's gateway for `GET /v1/ipconf`, and keeps the process's directory of gateways up to date.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use parking_lot::Mutex;
+
+use super::http_server::HttpServer;
+use crate::backend::ipconf::{GrowthMeter, Listing, fetch_listings_from_peers};
+use crate::backend::local::LocalCore;
+use crate::backend::remote::{RemoteCore, UpstreamCoreNode};
+use crate::config::{Config, RoleName};
+use crate::edge::session::Gateway;
+
+/// Starts IPConf in a process with the core role. `listen` is the address of the client port.
+pub(super) fn start_on_node(
+    config: &Config,
+    listen: SocketAddr,
+    http: &HttpServer,
+    gateway: &Arc<Gateway>,
+    core: &Arc<LocalCore>,
+) {
+    if config.has_role(RoleName::Gateway) {
+        let sequencer = Arc::downgrade(&core.sequencer);
+        let can_store = move || sequencer.upgrade().is_some_and(|it| !it.is_read_only() && it.waiting_for().is_none());
+        list_own_gateway(config, listen, http, gateway, can_store);
+    }
+    if !core.sequencer().nodes().is_empty() {
+        http.spawn_until_closed(fetch_listings_from_peers(Arc::downgrade(core)));
+    }
+}
+
+/// Starts IPConf in a standalone gateway. `listen` is the address of the client port.
+pub(super) fn start_on_gateway(
+    config: &Config,
+    listen: SocketAddr,
+    http: &HttpServer,
+    gateway: &Arc<Gateway>,
+    cores: &Arc<RemoteCore<Gateway>>,
+) {
+    let cores = Arc::downgrade(cores);
+    let followed = cores.clone();
+    let can_store = move || followed.upgrade().is_some_and(|it| matches!(it.followed(), UpstreamCoreNode::Core(..)));
+    list_own_gateway(config, listen, http, gateway, can_store);
+    http.spawn_until_closed(RemoteCore::keep_exchanging_listings(cores, http.directory.clone()));
+}
+
+fn list_own_gateway(
+    config: &Config,
+    listen: SocketAddr,
+    http: &HttpServer,
+    gateway: &Arc<Gateway>,
+    can_store: impl Fn() -> bool + Send + Sync + 'static,
+) {
+    let (section, zone, gateway) = (config.ipconf.clone(), config.cluster.zone.clone(), Arc::downgrade(gateway));
+    let (http_addr, scheme) = (http.addr, if config.tls.https { "wss" } else { "ws" });
+    let growth = Mutex::new(GrowthMeter::default());
+    http.directory.list_own(move |requested_host| {
+        let gateway = gateway.upgrade()?;
+        let connections = gateway.connections() as u64;
+        let growth = growth.lock().measure(connections, Instant::now());
+        let websocket = reachable_address(http_addr, requested_host).map(|it| format!("{scheme}://{it}/v1/ws"));
+        Some(Listing {
+            id: gateway.id(),
+            tcp: configured_or(&section.tcp, reachable_address(listen, requested_host)),
+            websocket: configured_or(&section.websocket, websocket),
+            zone: zone.clone(),
+            networks: section.networks.clone(),
+            weight: section.weight,
+            connections,
+            growth,
+            health: gateway.listing_health(can_store()),
+        })
+    });
+}
+
+fn configured_or(configured: &str, derived: Option<String>) -> String {
+    if configured.is_empty() { derived.unwrap_or_default() } else { configured.to_owned() }
+}
+
+/// The `host:port` of a listener. A wildcard address names no host, so the host that the client asked is used instead.
+fn reachable_address(listener: SocketAddr, requested_host: Option<&str>) -> Option<String> {
+    if listener.ip().is_unspecified() {
+        requested_host.map(|host| format!("{host}:{}", listener.port()))
+    } else {
+        Some(listener.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wildcard_address_is_advertised_only_with_the_host_that_the_client_asked() {
+        let advertised = |listener: &str, host| reachable_address(listener.parse().unwrap(), host);
+        assert_eq!(advertised("192.0.2.1:7400", Some("example.org")).unwrap(), "192.0.2.1:7400");
+        assert_eq!(advertised("0.0.0.0:7400", Some("example.org")).unwrap(), "example.org:7400");
+        assert_eq!(advertised("[::]:7400", Some("[2001:db8::1]")).unwrap(), "[2001:db8::1]:7400");
+        assert_eq!(advertised("0.0.0.0:7400", None), None);
+    }
+}
