@@ -15,6 +15,7 @@ mod contact;
 mod end_to_end;
 mod external_login;
 mod http;
+mod ipconf;
 mod limits;
 mod link_authentication;
 mod media;

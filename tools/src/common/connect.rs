@@ -6,18 +6,28 @@ use std::path::{Path, PathBuf};
 use anyhow::anyhow;
 use gateway::client::{Options, Tls};
 use parking_lot::Mutex;
+use skein_client::ipconf;
 
 use super::exit::Failure;
 use super::output::Globals;
-use super::profile::Profile;
+use super::profile::{Profile, Profiles};
 
 /// Default server address.
 pub const DEFAULT_SERVER: &str = "127.0.0.1:7400";
 
-/// Returns the server address: from the options, else the profile, else the default.
+/// Returns the server address: from the options, else the profile, else the default. For a URL, also loads the gateways
+/// that earlier commands found through it.
 pub fn server_of(globals: &Globals, profile: Option<&Profile>) -> String {
     let named = globals.server.clone().filter(|server| !server.is_empty());
-    named.or_else(|| profile.map(|profile| profile.server.clone())).unwrap_or_else(|| DEFAULT_SERVER.into())
+    let server =
+        named.or_else(|| profile.map(|profile| profile.server.clone())).unwrap_or_else(|| DEFAULT_SERVER.into());
+    // Without a usable profile directory, the command works as long as the URL answers.
+    if ipconf::is_url(&server)
+        && let Ok(file) = Profiles::of_this_user().and_then(|profiles| profiles.gateway_cache_path())
+    {
+        ipconf::remember_in(&file);
+    }
+    server
 }
 
 /// Returns the CA file to trust, if one is set.

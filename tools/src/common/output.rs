@@ -31,7 +31,7 @@ pub struct Globals {
     /// Output format
     #[arg(short = 'o', long = "output", global = true, value_enum, default_value = "table")]
     pub output: Format,
-    /// Address of the server's client port [default: the profile's, else 127.0.0.1:7400]
+    /// Address of the server's client port, or URL of its HTTP port to ask for a gateway [default: the profile's, else 127.0.0.1:7400]
     #[arg(long, global = true, env = "SKEIN_SERVER", value_name = "ADDR")]
     pub server: Option<String>,
     /// Saved profile to use [default: the last one signed in]

@@ -3,7 +3,8 @@
 //! ```text
 //! $SKEIN_HOME/ (else $XDG_CONFIG_HOME/skein/, else ~/.config/skein/)
 //!     current                 name of the default profile
-//!     NAME.json               the profile; mode 0600, like every file here
+//!     gateways.cache          the gateways that each server URL last listed
+//!     NAME.json               the profile; mode 0600, like every file below
 //!     NAME.progress.json      the cursor of `skein tail`
 //!     NAME.sqlite             the messages and send queue of the full-screen `skein chat`
 //!     NAME.lock               held during a token refresh, because a refresh token is single-use
@@ -161,6 +162,13 @@ impl Profiles {
     /// Returns the path of the profile's SQLite store, which may not exist yet.
     pub fn store_path(&self, profile: &str) -> PathBuf {
         self.profile_file_path(profile, "sqlite")
+    }
+
+    /// Returns the path of the cache of gateway lists, and creates its directory.
+    pub fn gateway_cache_path(&self) -> anyhow::Result<PathBuf> {
+        let path = self.dir.join("gateways.cache");
+        create_parent_dir(&path)?;
+        Ok(path)
     }
 
     /// Deletes the profile's SQLite store and its write-ahead log.

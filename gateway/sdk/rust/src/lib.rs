@@ -8,6 +8,7 @@
 //! | [`Progress`] | A session's position, to persist across restarts |
 //! | [`TokenSource`] | Supplies a session with fresh access tokens. [`RefreshingTokens`] does so for a signed-in user |
 //! | [`Transfers`] | Uploads and downloads media over HTTP |
+//! | [`ipconf`] | Finds a gateway, if the server is given as a URL |
 //! | [`Inbox`], [`Outbox`] | A session's receive and send logic without I/O, for building other drivers |
 //!
 //! Keep calling [`Session::next`]: while its events are not consumed, a session reads nothing, not even acks.
@@ -73,6 +74,7 @@ mod clock;
 mod connection;
 mod convert;
 mod error;
+pub mod ipconf;
 mod request;
 mod session;
 #[cfg(feature = "sqlite")]

@@ -49,7 +49,7 @@ impl Tls {
         Tls::with_roots(system_roots()?)
     }
 
-    fn with_roots(roots: RootCertStore) -> Result<Tls, String> {
+    pub(crate) fn with_roots(roots: RootCertStore) -> Result<Tls, String> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
@@ -57,6 +57,11 @@ impl Tls {
             .with_root_certificates(roots)
             .with_no_client_auth();
         Ok(Tls { config: Arc::new(config) })
+    }
+
+    /// A copy of the configuration, for an HTTP client.
+    pub(crate) fn client_config(&self) -> ClientConfig {
+        ClientConfig::clone(&self.config)
     }
 
     pub(crate) async fn handshake(&self, stream: TcpStream, server: &str) -> Result<TlsStream<TcpStream>, Error> {

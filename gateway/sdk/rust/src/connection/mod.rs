@@ -26,7 +26,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::{Error, Refusal, Tls};
+use crate::{Error, Refusal, Tls, ipconf};
 
 mod hello;
 mod push;
@@ -106,8 +106,16 @@ struct PendingRequests {
 }
 
 impl Connection {
-    /// Connects to `server` (`host:port`).
+    /// Connects to `server`: the `host:port` of a client port, or the URL of an HTTP port to [ask for a
+    /// gateway](ipconf).
     pub async fn connect(server: &str, options: Options) -> Result<(Connection, Pushes), Error> {
+        if ipconf::is_url(server) {
+            return ipconf::connect(server, options).await;
+        }
+        Connection::connect_to_address(server, options).await
+    }
+
+    pub(crate) async fn connect_to_address(server: &str, options: Options) -> Result<(Connection, Pushes), Error> {
         let unreachable = |reason: String| Error::Unreachable { server: server.to_owned(), reason };
         let connecting = async {
             let stream = TcpStream::connect(server).await.map_err(|error| unreachable(error.to_string()))?;

@@ -1,0 +1,151 @@
+//! Finds a gateway through IPConf (`GET /v1/ipconf`).
+//!
+//! Wherever this crate takes a server's `host:port`, it also takes the URL of an HTTP port, or several URLs separated
+//! by commas. Add `?zone=NAME` to a URL to prefer a zone. Each connection is then made in two steps:
+//!
+//! 1. Ask the URLs for the list of gateways, and then the gateways of the last list. If none answers, use the last list.
+//! 2. Try the listed gateways in order, and keep the first that answers a ping.
+//!
+//! In both steps, a slow attempt does not hold up the next one. The process remembers the last list of each server, and
+//! [`remember_in`] keeps those lists across restarts.
+//!
+//! Invariant: a list never turns TLS off. With [`Options::tls`] or an `https` URL, every gateway is reached over TLS.
+
+mod fetch;
+mod memory;
+mod race;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use reqwest::Url;
+use serde::{Deserialize, Serialize};
+
+use self::race::first_success;
+use crate::{Connection, Error, Options, Pushes, Tls};
+
+pub use memory::remember_in;
+
+/// A gateway that clients may connect to.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ListedGateway {
+    /// The `host:port` of its client port. Empty if it advertises none.
+    pub tcp: String,
+    /// The URL of its WebSocket. Empty if it advertises none.
+    pub websocket: String,
+    /// Its zone. Empty if it has none.
+    pub zone: String,
+    /// `false` if it is overloaded or full, or cannot store messages.
+    pub healthy: bool,
+}
+
+/// Whether `server` names HTTP ports to ask for gateways, rather than a client port.
+pub fn is_url(server: &str) -> bool {
+    server.starts_with("http://") || server.starts_with("https://")
+}
+
+/// Returns the gateways of `server`, best first: the current list or, if nobody answers, the remembered one.
+pub async fn list_gateways(server: &str, options: &Options) -> Result<Vec<ListedGateway>, Error> {
+    let urls = parse_urls(server)?;
+    current_or_remembered(server, urls.clone(), &with_required_tls(&urls, options.clone())?).await
+}
+
+/// Connects to the first of the gateways of `server` that answers. The future is boxed, so that its code is not compiled
+/// again in every crate that connects.
+pub(crate) fn connect(server: &str, options: Options) -> BoxFuture<'_, Result<(Connection, Pushes), Error>> {
+    connect_to_listed_gateway(server, options).boxed()
+}
+
+async fn connect_to_listed_gateway(server: &str, options: Options) -> Result<(Connection, Pushes), Error> {
+    let urls = parse_urls(server)?;
+    let options = with_required_tls(&urls, options)?;
+    let mut attempts = Vec::new();
+    for gateway in current_or_remembered(server, urls, &options).await? {
+        if !gateway.tcp.is_empty() {
+            attempts.push(connect_and_ping(gateway.tcp, options.clone()).boxed());
+        }
+    }
+    let none_listed = || unreachable(server, "no listed gateway advertises a TCP address");
+    first_success(attempts).await.map_err(|error| error.unwrap_or_else(none_listed))
+}
+
+/// Connects to one gateway. The ping is needed because the kernel accepts connections even for a frozen process.
+async fn connect_and_ping(address: String, options: Options) -> Result<(Connection, Pushes), Error> {
+    let (connection, pushes) = Connection::connect_to_address(&address, options).await?;
+    connection.ping().await?;
+    Ok((connection, pushes))
+}
+
+async fn current_or_remembered(
+    server: &str,
+    mut urls: Vec<Url>,
+    options: &Options,
+) -> Result<Vec<ListedGateway>, Error> {
+    let remembered = memory::recall(server);
+    let of_gateways: Vec<Url> = remembered.iter().filter_map(|gateway| ipconf_url_of(gateway, urls.first()?)).collect();
+    urls.extend(of_gateways);
+    match fetch::fetch_from_any(urls, options).await {
+        Ok(gateways) => {
+            memory::remember(server, &gateways);
+            Ok(gateways)
+        }
+        Err(reason) if remembered.is_empty() => Err(unreachable(server, reason)),
+        Err(_) => Ok(remembered),
+    }
+}
+
+fn parse_urls(server: &str) -> Result<Vec<Url>, Error> {
+    let mut urls = Vec::new();
+    for text in server.split(',').map(str::trim) {
+        let invalid = || unreachable(server, format!("{text:?} is not an http:// or https:// URL"));
+        let mut url = Url::parse(text).ok().filter(|_| is_url(text)).ok_or_else(invalid)?;
+        let path = format!("{}/v1/ipconf", url.path().trim_end_matches('/').trim_end_matches("/v1/ipconf"));
+        url.set_path(&path);
+        urls.push(url);
+    }
+    Ok(urls)
+}
+
+/// The URL at which a listed gateway itself serves the list. It has the query of `configured`, and is as secure.
+fn ipconf_url_of(gateway: &ListedGateway, configured: &Url) -> Option<Url> {
+    let base = gateway.websocket.strip_prefix("ws")?.strip_suffix("/v1/ws")?;
+    let mut url = Url::parse(&format!("http{base}/v1/ipconf")).ok()?;
+    url.set_query(configured.query());
+    (url.scheme() == "https" || url.scheme() == configured.scheme()).then_some(url)
+}
+
+/// Turns on TLS, with the system's root certificates, if a URL has the scheme `https`.
+fn with_required_tls(urls: &[Url], mut options: Options) -> Result<Options, Error> {
+    if let Some(url) = urls.iter().find(|url| url.scheme() == "https" && options.tls.is_none()) {
+        options.tls = Some(Tls::with_system_roots().map_err(|reason| unreachable(url.as_str(), reason))?);
+    }
+    Ok(options)
+}
+
+fn unreachable(server: &str, reason: impl Into<String>) -> Error {
+    Error::Unreachable { server: server.to_owned(), reason: reason.into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_url_is_completed_with_the_path_and_keeps_its_query() {
+        let urls = parse_urls("http://a:7401, https://b/chat/?zone=x,http://c/v1/ipconf").unwrap();
+        let urls: Vec<&str> = urls.iter().map(Url::as_str).collect();
+        assert_eq!(urls, ["http://a:7401/v1/ipconf", "https://b/chat/v1/ipconf?zone=x", "http://c/v1/ipconf"]);
+        assert!(parse_urls("http://a,b:7400").unwrap_err().to_string().contains("\"b:7400\" is not an http://"));
+    }
+
+    #[test]
+    fn a_remembered_gateway_is_not_asked_without_tls_if_the_configured_url_has_it() {
+        let url_of = |websocket: &str| {
+            let gateway = ListedGateway { websocket: websocket.into(), ..ListedGateway::default() };
+            ipconf_url_of(&gateway, &Url::parse("https://a/v1/ipconf?zone=x").unwrap()).map(String::from)
+        };
+        assert_eq!(url_of("wss://b:7401/v1/ws").unwrap(), "https://b:7401/v1/ipconf?zone=x");
+        assert_eq!((url_of("ws://b:7401/v1/ws"), url_of("")), (None, None));
+    }
+}
