@@ -4,6 +4,7 @@ export { callAnonymously, login, register } from "./account.js";
 export { type ErrorCode, SkeinError } from "./error.js";
 export * as proto from "./generated/client_pb.js";
 export { fromHex, toHex, uuid7 } from "./ids.js";
+export { type ListOptions, type ListedGateway, listGateways } from "./ipconf.js";
 export type { Operation, Reply, Request } from "./operations.js";
 export { Kind, isMessage, targetOf, textOf } from "./records.js";
 export type { PendingMessage } from "./replica/pending.js";

@@ -2,6 +2,7 @@
 //
 //     account/owner                   the user whose data this is, and the name of this device
 //     account/tokens                  proto.Tokens
+//     account/gateways                the gateways that the server last listed
 //     cursor/session                  proto.Cursor
 //     row/CONVERSATION                proto.Conversation
 //     span/CONVERSATION               the range of seq_ids in which no record is missing
@@ -95,6 +96,12 @@ export interface Span {
   last: bigint;
 }
 
+/** The WebSocket URLs that a server listed. */
+export interface GatewayList {
+  server: string;
+  urls: string[];
+}
+
 export const SEQ_MAX = 2n ** 64n - 1n;
 export const EVERY_KEY: KeyRange = { from: "", to: "\uffff" };
 
@@ -113,6 +120,13 @@ export const spans = new Table(
   ),
 );
 export const tokens = new Table("account", protobuf(proto.TokensSchema));
+export const gatewayLists = new Table(
+  "account",
+  json(
+    (list: GatewayList) => list,
+    (list) => list,
+  ),
+);
 export const cursors = new Table("cursor", protobuf(proto.CursorSchema));
 export const rows = new Table("row", protobuf(proto.ConversationSchema));
 export const records = new Table("record", protobuf(proto.RecordSchema));

@@ -12,6 +12,7 @@ import { type Operation, type Push, type Reply, type Request, withRequestId } fr
 import { type ServerClock, backoffMs, sleep } from "../timing.js";
 import type { Credentials } from "./credentials.js";
 import type { Status } from "./events.js";
+import type { GatewayChooser } from "./gateways.js";
 
 const WEB_DEVICE_CLASS = 4;
 /** A token is renewed when this part of its remaining lifetime has passed. */
@@ -42,6 +43,8 @@ export interface LinkListener {
 
 export interface LinkOptions {
   urls: URL[];
+  /** Chooses each connection's gateway. Without it, `urls` are tried in turn. */
+  chooser: GatewayChooser | undefined;
   device: string;
   timeoutMs: number;
 }
@@ -51,6 +54,8 @@ export class Link {
   #attempt: Connection | undefined;
   #established: Connection | undefined;
   #stopReason: SkeinError | undefined;
+  /** Ends the search for a gateway. */
+  readonly #stopped = new AbortController();
   /** Ends the delay before the next attempt. */
   #wake = new AbortController();
   /** Wakes the requests that wait for a connection. */
@@ -98,6 +103,7 @@ export class Link {
 
   stop(reason: SkeinError): void {
     this.#stopReason = reason;
+    this.#stopped.abort();
     this.#attempt?.close(reason);
     this.#wake.abort();
     for (const request of this.#waiting) request.abort();
@@ -146,10 +152,13 @@ export class Link {
 
   /** Makes one connection, and returns how it ended. */
   async #serve(attempt: number): Promise<{ error: SkeinError; isFatal: boolean; lastedMs: number }> {
-    const { urls, timeoutMs } = this.options;
+    const { urls, chooser, timeoutMs } = this.options;
     let connection: Connection | undefined;
     try {
-      connection = this.#attempt = new Connection(urls[attempt % urls.length] as URL, timeoutMs);
+      connection = this.#attempt = chooser
+        ? await chooser.connect(this.#stopped.signal)
+        : new Connection(urls[attempt % urls.length] as URL, timeoutMs);
+      if (this.#stopReason) throw this.#stopReason;
       await this.#signIn(connection);
     } catch (cause) {
       connection?.close();

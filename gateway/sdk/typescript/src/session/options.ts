@@ -9,6 +9,10 @@ export type TokensInit = MessageInitShape<typeof proto.TokensSchema>;
 export interface SessionOptions {
   /** The server's HTTP listener, such as `https://chat.example.org`, or several nodes to try in turn. */
   url: string | string[];
+  /** Whether to ask `url` which gateway to connect to (`GET /v1/ipconf`). Default: false. */
+  ipconf?: boolean | undefined;
+  /** With `ipconf`: the zone whose gateways to prefer. */
+  zone?: string | undefined;
   store: Store;
   /** From `login` or `register`. Default: the stored tokens. Another user's tokens empty the store. */
   tokens?: TokensInit | undefined;

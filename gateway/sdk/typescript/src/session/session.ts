@@ -23,6 +23,7 @@ import { Alarm, ServerClock } from "../timing.js";
 import { type DownloadOptions, type UploadOptions, download, upload } from "../transfer.js";
 import { Credentials, claimStore, initialTokens } from "./credentials.js";
 import { Emitter, type SessionEvents, type Status } from "./events.js";
+import { GatewayChooser } from "./gateways.js";
 import { readHistory } from "./history.js";
 import { Housekeeper } from "./housekeeper.js";
 import { Inbox } from "./inbox.js";
@@ -107,7 +108,7 @@ export class Session {
       },
       changed: (discardedId) => this.#announceQueue(discardedId),
     });
-    this.#link = this.#createLink(urls, saved.owner.device, options.requestTimeoutMs ?? DEFAULT_TIMEOUT_MS);
+    this.#link = this.#createLink(urls, saved.owner.device, options);
     this.#tabs = options.store.channel === undefined ? undefined : new BroadcastChannel(options.store.channel);
   }
 
@@ -226,8 +227,10 @@ export class Session {
     tabs.close();
   }
 
-  #createLink(urls: URL[], device: string, timeoutMs: number): Link {
-    return new Link({ urls, device, timeoutMs }, this.#credentials, this.#clock, {
+  #createLink(urls: URL[], device: string, options: SessionOptions): Link {
+    const timeoutMs = options.requestTimeoutMs ?? DEFAULT_TIMEOUT_MS;
+    const chooser = options.ipconf ? new GatewayChooser(urls, options.zone, timeoutMs, this.#replica) : undefined;
+    return new Link({ urls, chooser, device, timeoutMs }, this.#credentials, this.#clock, {
       cursor: () => this.#receiver.cursor(),
       connected: (connection, hello) => {
         this.#receiver.connected(connection, hello.history);
