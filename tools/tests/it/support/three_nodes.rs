@@ -127,6 +127,11 @@ impl Server {
         Server { process, lines }
     }
 
+    /// Sends SIGTERM, which makes the server drain and exit.
+    pub fn terminate(&self) {
+        assert!(Command::new("kill").args(["-TERM", &self.process.id().to_string()]).status().unwrap().success());
+    }
+
     /// Sends SIGHUP.
     pub fn hang_up(&self) {
         assert!(Command::new("kill").args(["-HUP", &self.process.id().to_string()]).status().unwrap().success());
