@@ -143,7 +143,12 @@ impl MemoryPlan {
             false => CacheLimit::AtMost(size.0),
         };
         let mut budget = MemoryBudget::new(self.shared_bytes());
-        budget.resident_bytes_max = self.budget / 10 * 9;
+        budget.resident_bytes_max = self.budget / 4 * 3;
+        // The last eighth is for requests in flight and for sealing, which go on after refusals have started. If the
+        // explicit sizes alone exceed the budget, refusing messages could not keep the process within it.
+        if self.explicit_bytes() <= self.budget {
+            budget.resident_bytes_critical = self.budget / 8 * 7;
+        }
         budget.resident_bytes = resident_bytes;
         budget.tail = limit(TAIL_BYTES_KEY, self.config.sequencer.tail_bytes);
         budget.journal_cache = limit(JOURNAL_CACHE_KEY, self.config.journal.tail_cache_bytes);
@@ -158,8 +163,7 @@ impl MemoryPlan {
         let beyond_system = self.system.limit().filter(|(limit, _)| self.budget > *limit).map(|(limit, of)| {
             format!("the memory budget of {budget} exceeds the {} available in the {of}", Size(limit / MIB * MIB))
         });
-        let sizes = self.explicit_sizes();
-        let sum = sizes.iter().fold(0, |sum: u64, (_, bytes)| sum.saturating_add(*bytes));
+        let (sizes, sum) = (self.explicit_sizes(), self.explicit_bytes());
         let beyond_budget = (sum > self.budget).then(|| {
             let each: Vec<String> = sizes.iter().map(|(what, bytes)| format!("{what}: {}", Size(*bytes))).collect();
             format!(
@@ -170,6 +174,10 @@ impl MemoryPlan {
             )
         });
         beyond_system.into_iter().chain(beyond_budget).collect()
+    }
+
+    fn explicit_bytes(&self) -> u64 {
+        self.explicit_sizes().iter().fold(0, |sum, (_, bytes)| sum.saturating_add(*bytes))
     }
 
     /// The memory settings that the operator set explicitly, each with its total size across all shards.

@@ -21,8 +21,6 @@ use crate::runtime::{self, Instant};
 use crate::shard::Shard;
 use crate::state::StateMemory;
 
-/// Time between measurements of memory use. At 400,000 messages a second, 15 MB arrive in this time.
-const MEASURE_INTERVAL: Duration = Duration::from_millis(250);
 /// Estimated memory per record that is not yet in a segment file: a 40-byte index entry in a vector that grows by
 /// doubling, plus the record's share of its conversation's state row.
 const UNSEALED_RECORD_BYTES: u64 = 64;
@@ -45,6 +43,8 @@ const DEDUP_WINDOW_BURST_THRESHOLD_BYTES: u64 = 160 << 10;
 const BURST_CLEANUP_TURNOVERS: u32 = 4;
 /// The wait after a proposal was refused.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The end of refusals is logged after this time without any. At the limit, they start and stop many times a second.
+const REFUSALS_END_AFTER: Duration = Duration::from_secs(5);
 
 /// Enforces the memory budget of one node.
 pub(super) struct MemoryGovernor {
@@ -55,6 +55,9 @@ pub(super) struct MemoryGovernor {
     usage: Arc<Mutex<MemoryUsage>>,
     /// The proposals in flight. Each future returns the index of its shard.
     proposals: FuturesUnordered<BoxFuture<'static, usize>>,
+    measured_at: Instant,
+    /// When messages were last being refused, or `None` if the end of those refusals has been logged.
+    refused_at: Option<Instant>,
 }
 
 /// A shard, and what the memory governor remembers about it between measurements of memory use.
@@ -96,7 +99,8 @@ impl MemoryGovernor {
             }
         };
         let (policy, shards) = (MemoryPolicy::new(budget), shards.into_iter().zip(0..).map(watch).collect());
-        MemoryGovernor { policy, shards, journal, blocks, usage, proposals: FuturesUnordered::new() }
+        let proposals = FuturesUnordered::new();
+        MemoryGovernor { policy, shards, journal, blocks, usage, proposals, measured_at: now, refused_at: None }
     }
 
     /// Runs until all shards have stopped.
@@ -111,6 +115,7 @@ impl MemoryGovernor {
                 return;
             }
             self.enforce_budget(Instant::runtime_now());
+            let interval = self.policy.measure_interval();
             let (proposals, shards) = (&mut self.proposals, &mut self.shards);
             let answers = async {
                 while let Some(at) = proposals.next().await {
@@ -118,7 +123,7 @@ impl MemoryGovernor {
                 }
                 woken.await;
             };
-            let _ = runtime::within(runtime::time_until_next_tick(MEASURE_INTERVAL), answers).await;
+            let _ = runtime::within(runtime::time_until_next_tick(interval), answers).await;
         }
     }
 
@@ -126,12 +131,31 @@ impl MemoryGovernor {
         self.evict_old_entries(now);
         let (mut usage, loads) = self.measure(now);
         let resident = (self.policy.budget().resident_bytes)();
+        let elapsed = now - std::mem::replace(&mut self.measured_at, now);
+        self.policy.observe_growth(&usage, resident, elapsed);
         let decision = self.policy.decide(&usage, resident, &loads);
         self.apply_decision(&decision);
         self.expire_dedup_windows(now, decision.pressure);
         usage.pressure = decision.pressure;
-        let before = std::mem::replace(&mut *self.usage.lock(), usage);
-        report_usage(&usage, before.pressure, &self.journal);
+        *self.usage.lock() = usage;
+        report_usage(&usage, &self.journal);
+        self.log_refusals(&usage, resident, now);
+    }
+
+    fn log_refusals(&mut self, usage: &MemoryUsage, resident: Option<u64>, now: Instant) {
+        if usage.pressure != Pressure::Refusing {
+            if self.refused_at.take_if(|at| now - *at >= REFUSALS_END_AFTER).is_some() {
+                tracing::info!("memory use is back within the budget: new messages are accepted again");
+            }
+        } else if self.refused_at.replace(now).is_none() {
+            tracing::warn!(
+                dedup_bytes = usage.dedup,
+                unsealed_bytes = usage.unsealed,
+                queued_bytes = usage.queues,
+                resident_bytes = resident,
+                "the memory budget is exhausted: new messages are refused with busy; raise process.memory for this load"
+            );
+        }
     }
 
     fn measure(&mut self, now: Instant) -> (MemoryUsage, Vec<ShardLoad>) {
@@ -256,7 +280,7 @@ impl GovernedShard {
     }
 }
 
-fn report_usage(usage: &MemoryUsage, before: Pressure, journal: &Journal) {
+fn report_usage(usage: &MemoryUsage, journal: &Journal) {
     for (part, bytes) in usage.parts() {
         metrics::gauge!("skein_memory_used_bytes", "part" => part).set(bytes as f64);
     }
@@ -264,14 +288,4 @@ fn report_usage(usage: &MemoryUsage, before: Pressure, journal: &Journal) {
     let files = journal.usage();
     let file_count = (files.files + files.files_ready) as u64;
     metrics::gauge!("skein_journal_disk_bytes").set((file_count * files.file_bytes) as f64);
-    match (before == Pressure::Refusing, usage.pressure == Pressure::Refusing) {
-        (false, true) => tracing::warn!(
-            dedup_bytes = usage.dedup,
-            unsealed_bytes = usage.unsealed,
-            queued_bytes = usage.queues,
-            "the memory budget is exhausted: new messages are refused with busy; raise process.memory for this load"
-        ),
-        (true, false) => tracing::info!("memory use is back within the budget: new messages are accepted again"),
-        _ => {}
-    }
 }

@@ -1,19 +1,21 @@
 //! One memory budget for all shards of a node.
 //!
-//! Four times a second, `governor` measures the memory use of every shard, `policy` chooses among these actions, and
-//! `governor` carries them out:
+//! Four times a second, and more often while memory use grows fast, `governor` measures the memory use of every shard,
+//! `policy` chooses among these actions, and `governor` carries them out:
 //!
 //! 1. Caches get the part of the budget left over by the dedup window, state rows and data not yet in segment files.
-//!    They get less while the process's resident size is over its limit.
+//!    They get less while the process's resident size is high, or while a burst is about to need the memory (`growth`).
 //! 2. Entries are written to segment files (sealed) early. This happens in the shards with the most unsealed data. It
 //!    also happens in shards with old unsealed entries, which would keep message ids in the dedup window for too long.
-//! 3. New messages are refused as `busy` while the memory that cannot be evicted fills the budget.
+//! 3. New messages are refused as `busy` while the memory that cannot be evicted is over its limit. That limit falls as
+//!    the resident size rises, which accounts for the memory that the estimates miss.
 //!
 //! Invariants: the memory budget never changes the result of applying an entry. The budget affects replicated state
 //! only by proposing `Seal` (write a segment file) and `Probe` (no-op) commands, which a follower forwards to its
 //! leader. The recent message ids kept for deduplication count towards the budget but are never evicted.
 
 mod governor;
+mod growth;
 mod policy;
 
 use std::sync::Arc;
@@ -34,6 +36,9 @@ pub struct MemoryBudget {
     pub shared_bytes: u64,
     /// The resident size of the process above which caches shrink further.
     pub resident_bytes_max: u64,
+    /// The resident size at which the fewest messages are held in memory. The closer the process gets to it from
+    /// `resident_bytes_max`, the earlier new messages are refused.
+    pub resident_bytes_critical: u64,
     /// Reads the resident size of the process.
     pub resident_bytes: fn() -> Option<u64>,
     /// The size limit of each shard's tail (its buffer of recently applied entries).
@@ -137,6 +142,7 @@ impl MemoryBudget {
         MemoryBudget {
             shared_bytes,
             resident_bytes_max: u64::MAX,
+            resident_bytes_critical: u64::MAX,
             resident_bytes: || None,
             tail: cache,
             journal_cache: cache,

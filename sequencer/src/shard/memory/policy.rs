@@ -2,14 +2,19 @@
 //! early, and whether to refuse messages. It uses no clock and does no I/O.
 //!
 //! Invariant: refusals of messages always end. Messages are refused only because of memory that is freed by writing
-//! segment files, or that expires over time. A high resident size of the process never causes refusals, because it also
-//! depends on connections and the allocator. It only makes the caches shrink.
+//! segment files, or that expires over time. A high resident size of the process lowers the limit on that memory, but
+//! never to zero, because the resident size also depends on connections and the allocator.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use super::growth::Growth;
 use super::{CacheLimit, MemoryBudget, MemoryUsage, Pressure};
 
+/// Time between measurements of memory use.
+const MEASURE_INTERVAL: Duration = Duration::from_millis(250);
+/// Time between measurements while memory use grows fast. At 400,000 messages a second, 3 MB arrive in this time.
+const BURST_MEASURE_INTERVAL: Duration = Duration::from_millis(50);
 /// Minimum size of a shard's buffer of recently applied entries. It holds a few entries of the maximum size, so that
 /// entries are not evicted before they are dispatched to clients.
 const TAIL_BYTES_MIN: u64 = 256 << 10;
@@ -56,16 +61,34 @@ pub(super) struct MemoryPolicy {
     budget: MemoryBudget,
     /// Bytes taken from the caches' memory budget because the process's resident memory exceeded its limit.
     withheld: u64,
+    growth: Growth,
     refusing: bool,
 }
 
 impl MemoryPolicy {
     pub(super) fn new(budget: MemoryBudget) -> MemoryPolicy {
-        MemoryPolicy { budget, withheld: 0, refusing: false }
+        MemoryPolicy { budget, withheld: 0, growth: Growth::default(), refusing: false }
     }
 
     pub(super) fn budget(&self) -> &MemoryBudget {
         &self.budget
+    }
+
+    /// Records a measurement, taken `elapsed` after the previous one, to learn how fast memory use grows.
+    pub(super) fn observe_growth(&mut self, usage: &MemoryUsage, resident: Option<u64>, elapsed: Duration) {
+        // While messages are refused nothing grows, but the load is probably still there. So the time does not count.
+        let elapsed = if self.refusing { Duration::ZERO } else { elapsed };
+        self.growth.observe(usage.dedup, resident.unwrap_or(0), elapsed);
+    }
+
+    /// The time until the next measurement.
+    pub(super) fn measure_interval(&self) -> Duration {
+        if self.is_burst() { BURST_MEASURE_INTERVAL } else { MEASURE_INTERVAL }
+    }
+
+    /// Whether memory use grows fast in relation to the budget.
+    fn is_burst(&self) -> bool {
+        self.growth.expected_bytes() > self.budget.shared_bytes / 4
     }
 
     pub(super) fn decide(
@@ -75,11 +98,12 @@ impl MemoryPolicy {
         shards: &[ShardLoad],
     ) -> MemoryDecision {
         self.adjust_bytes_withheld_from_caches(resident);
-        let MemoryBudget { shared_bytes, tail, journal_cache, block_cache, .. } = self.budget;
+        let MemoryBudget { tail, journal_cache, block_cache, .. } = self.budget;
+        let unevictable_max = self.unevictable_bytes_max(resident);
         // Hysteresis: refusals stop at a slightly lower usage than the one at which they start, so that they do not
         // flap.
-        self.refusing = usage.unevictable_bytes() > shared_bytes / 16 * if self.refusing { 13 } else { 14 };
-        let is_short = usage.unevictable_bytes() > shared_bytes / 8 * 5;
+        self.refusing = usage.unevictable_bytes() > unevictable_max / 14 * if self.refusing { 13 } else { 14 };
+        let is_short = usage.unevictable_bytes() > unevictable_max / 7 * 5;
 
         let room = self.room_for_caches(usage);
         let tail_bytes = recent_entry_buffer_limits(tail, room / 8 * 3, shards);
@@ -107,6 +131,17 @@ impl MemoryPolicy {
         MemoryDecision { pressure, tail_bytes, journal_cache_bytes, block_cache_bytes, seals }
     }
 
+    /// The limit on memory that cannot be evicted, above which messages are refused. It falls linearly from seven
+    /// eighths of the shared memory to a quarter, as the resident size rises from `resident_bytes_max` to
+    /// `resident_bytes_critical`.
+    fn unevictable_bytes_max(&self, resident: Option<u64>) -> u64 {
+        let MemoryBudget { shared_bytes, resident_bytes_max, resident_bytes_critical, .. } = self.budget;
+        let (highest, lowest) = (shared_bytes / 8 * 7, shared_bytes / 4);
+        let range = resident_bytes_critical.saturating_sub(resident_bytes_max).max(1);
+        let excess = resident.unwrap_or(0).saturating_sub(resident_bytes_max).min(range);
+        highest - (u128::from(highest - lowest) * u128::from(excess) / u128::from(range)) as u64
+    }
+
     /// Adjusts how much of the memory budget is withheld from the caches. The amount rises quickly while the process's
     /// resident size is over its limit. It falls slowly, because freed memory is returned to the system with a delay.
     fn adjust_bytes_withheld_from_caches(&mut self, resident: Option<u64>) {
@@ -114,18 +149,21 @@ impl MemoryPolicy {
         let MemoryBudget { resident_bytes_max, shared_bytes, .. } = self.budget;
         self.withheld = match resident.checked_sub(resident_bytes_max) {
             Some(excess) => (self.withheld + excess / 4).min(shared_bytes),
+            None if self.is_burst() => self.withheld,
             None => self.withheld.saturating_sub((resident_bytes_max - resident) / 32),
         };
     }
 
-    /// The bytes of the memory budget that are left for the caches that have no fixed size.
+    /// The bytes of the memory budget that are left for the caches that have no fixed size. Expected growth is set
+    /// aside too, but since it is only a prediction, it leaves the caches an eighth of the shared memory.
     fn room_for_caches(&self, usage: &MemoryUsage) -> u64 {
         let MemoryBudget { shared_bytes, tail, journal_cache, block_cache, .. } = self.budget;
         let caches = [(tail, usage.tails), (journal_cache, usage.journal_cache), (block_cache, usage.block_cache)];
         let fixed = caches.into_iter().filter(|(limit, _)| matches!(limit, CacheLimit::Fixed(_)));
         let taken =
             usage.unevictable_bytes() + usage.rows + usage.journal_index + fixed.map(|(_, used)| used).sum::<u64>();
-        shared_bytes.saturating_sub(taken + self.withheld)
+        let free = shared_bytes.saturating_sub(taken + self.withheld);
+        free.saturating_sub(self.growth.expected_bytes()).max(free.min(shared_bytes / 8))
     }
 
     /// Target for the memory that all shards together use for entries not yet written to segment files (those since
@@ -272,6 +310,35 @@ mod tests {
         assert_eq!(cache_bytes(&squeezed), TAIL_BYTES_MIN + 2 * CACHE_BYTES_MIN);
         assert_ne!(squeezed.pressure, Pressure::Refusing);
         assert_eq!(cache_bytes(&after(300)), 320 * MIB);
+    }
+
+    #[test]
+    fn a_rising_resident_size_makes_refusals_start_earlier_but_they_still_end() {
+        let budget = MemoryBudget { resident_bytes_critical: 500 * MIB, ..policy().budget };
+        let refuses = |dedup_mib, resident_mib| {
+            let mut policy = MemoryPolicy::new(budget.clone());
+            let decision = policy.decide(&dedup_usage(dedup_mib * MIB), Some(resident_mib * MIB), &[leader_load(0)]);
+            decision.pressure == Pressure::Refusing
+        };
+        for (resident_mib, dedup_mib_max) in [(0, 280), (400, 280), (450, 180), (500, 80), (9_000, 80)] {
+            assert!(!refuses(dedup_mib_max - 1, resident_mib), "at {resident_mib} MiB");
+            assert!(refuses(dedup_mib_max + 1, resident_mib), "at {resident_mib} MiB");
+        }
+    }
+
+    #[test]
+    fn a_burst_shrinks_the_caches_before_it_needs_their_memory_and_for_as_long_as_it_is_refused() {
+        let mut policy = policy();
+        let mut after = |dedup_mib, seconds| {
+            let usage = dedup_usage(dedup_mib * MIB);
+            policy.observe_growth(&usage, None, Duration::from_secs(seconds));
+            (cache_bytes(&policy.decide(&usage, None, &[leader_load(0)])) / MIB, policy.measure_interval())
+        };
+        assert_eq!(after(0, 1), (320, MEASURE_INTERVAL));
+        assert_eq!(after(16, 1), (40, BURST_MEASURE_INTERVAL));
+        assert_eq!(after(16, 60), (304, MEASURE_INTERVAL));
+        after(288, 1);
+        assert_eq!(after(288, 60).1, BURST_MEASURE_INTERVAL);
     }
 
     #[test]

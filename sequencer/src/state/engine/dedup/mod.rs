@@ -42,8 +42,9 @@ use index::Index;
 const WINDOW_MS: u64 = 2 * 60 * 1000;
 /// How far the client's timestamp in a message id may be ahead of the shard's latest log timestamp.
 pub const SKEW_MS: u64 = 30 * 1000;
-/// The number of ids per chunk. A chunk takes 256 KiB, is allocated at once and never moves.
-const IDS_PER_CHUNK: usize = 4096;
+/// The number of ids per chunk. A chunk is allocated at once and never moves. It is one id short of 256 KiB, because
+/// the allocator adds room for alignment: with 4,096 ids, mimalloc would use a block of 320 KiB.
+const IDS_PER_CHUNK: usize = 4095;
 
 /// The client's timestamp in a message id: the first 48 bits of a UUIDv7, in milliseconds.
 fn client_timestamp(id: ClientMsgId) -> TimeMs {

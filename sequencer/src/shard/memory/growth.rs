@@ -1,0 +1,70 @@
+//! Predicts how much more memory the current load is about to take, from how fast memory use has been growing.
+//!
+//! Caches must not fill memory that a burst of messages will need a few seconds later. Evicting their entries would not
+//! give all of it back: small, long-lived objects are allocated in between the entries, and keep the allocator's pages
+//! resident.
+
+use std::time::Duration;
+
+/// Growth is averaged over about this time.
+const AVERAGING_PERIOD: Duration = Duration::from_secs(1);
+/// For how many averaging periods the dedup window is expected to keep growing. It frees no id for two minutes.
+const DEDUP_GROWTH_PERIODS: u64 = 30;
+/// For how many averaging periods the resident size is expected to keep growing. The allocator returns freed memory
+/// with a delay of a second or more.
+const RESIDENT_GROWTH_PERIODS: u64 = 2;
+
+/// The recent growth of the dedup window and of the process's resident size.
+#[derive(Default)]
+pub(super) struct Growth {
+    dedup: Increase,
+    resident: Increase,
+}
+
+impl Growth {
+    /// Records a measurement that was taken `elapsed` after the previous one.
+    pub(super) fn observe(&mut self, dedup_bytes: u64, resident_bytes: u64, elapsed: Duration) {
+        self.dedup.observe(dedup_bytes, elapsed);
+        self.resident.observe(resident_bytes, elapsed);
+    }
+
+    /// The additional bytes that will soon be in use if the load continues.
+    pub(super) fn expected_bytes(&self) -> u64 {
+        (self.dedup.recent * DEDUP_GROWTH_PERIODS).max(self.resident.recent * RESIDENT_GROWTH_PERIODS)
+    }
+}
+
+/// How much a size has grown in about the last [`AVERAGING_PERIOD`].
+#[derive(Default)]
+struct Increase {
+    last: Option<u64>,
+    recent: u64,
+}
+
+impl Increase {
+    fn observe(&mut self, bytes: u64, elapsed: Duration) {
+        let before = self.last.replace(bytes).unwrap_or(bytes);
+        let remembered = (-elapsed.div_duration_f64(AVERAGING_PERIOD)).exp();
+        self.recent = ((self.recent as f64 * remembered) as u64 + bytes).saturating_sub(before);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn the_prediction_follows_the_growth_rate_and_fades_when_growth_stops() {
+        let (mut growth, step) = (Growth::default(), Duration::from_millis(50));
+        growth.observe(100 * MIB, 300 * MIB, step);
+        assert_eq!(growth.expected_bytes(), 0, "one measurement shows no growth");
+        (1..=100).for_each(|steps| growth.observe((100 + steps) * MIB, 300 * MIB, step));
+        assert!((570..630).contains(&(growth.expected_bytes() / MIB)), "30 s at 20 MiB/s");
+        growth.observe(200 * MIB, 300 * MIB, Duration::from_secs(10));
+        assert!(growth.expected_bytes() < MIB);
+        growth.observe(200 * MIB, 350 * MIB, step);
+        assert_eq!(growth.expected_bytes(), 100 * MIB);
+    }
+}
