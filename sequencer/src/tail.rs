@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::mem::size_of;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use logstore::BodyPlace;
@@ -14,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::outcome::{Applied, CommittedRecord, Outcome};
+use crate::runtime::Instant;
 
 /// Maximum number of log entries that a reader gets per read. Their total size is bounded by the size of the in-memory
 /// tail.
@@ -79,8 +81,7 @@ struct SharedRing {
 }
 
 struct Ring {
-    /// The buffered batches. Each is stored with its size, so that eviction need not recompute the size.
-    batches: VecDeque<(Arc<TailBatch>, usize)>,
+    batches: VecDeque<BufferedBatch>,
     bytes: usize,
     bytes_max: usize,
     /// The size limit set by the memory budget. To meet this limit, entries are evicted only after they have been read
@@ -92,6 +93,13 @@ struct Ring {
     /// The log index just before the oldest entry in memory.
     floor: LogIndex,
     stopped: bool,
+}
+
+struct BufferedBatch {
+    batch: Arc<TailBatch>,
+    /// The batch's size, so that eviction need not recompute it.
+    bytes: usize,
+    applied_at: Instant,
 }
 
 impl Tail {
@@ -156,7 +164,7 @@ impl Tail {
 
     /// Creates a reader of all entries whose index is greater than `after`.
     pub(crate) fn reader(&self, after: LogIndex) -> TailReader {
-        TailReader { kept: self.kept.clone(), after, has_priority: false }
+        TailReader { kept: self.kept.clone(), after, has_priority: false, applied_at: None }
     }
 }
 
@@ -168,7 +176,7 @@ impl Ring {
         }
         let bytes = batch.bytes();
         self.bytes += bytes;
-        self.batches.push_back((batch, bytes));
+        self.batches.push_back(BufferedBatch { batch, bytes, applied_at: Instant::runtime_now() });
         self.evict();
     }
 
@@ -184,13 +192,13 @@ impl Ring {
     }
 
     fn drop_oldest_entry(&mut self) {
-        let Some((oldest, bytes)) = self.batches.pop_front() else { return };
-        self.bytes -= bytes;
-        self.floor = oldest.applied.index;
+        let Some(oldest) = self.batches.pop_front() else { return };
+        self.bytes -= oldest.bytes;
+        self.floor = oldest.batch.applied.index;
     }
 
     fn forget_upto(&mut self, index: LogIndex) {
-        while self.batches.front().is_some_and(|(oldest, _)| oldest.applied.index <= index) {
+        while self.batches.front().is_some_and(|oldest| oldest.batch.applied.index <= index) {
             self.drop_oldest_entry();
         }
     }
@@ -211,7 +219,13 @@ impl Ring {
             return None;
         }
         let end = self.batches.len().min(skip + ENTRIES_PER_READ_MAX);
-        Some(TailStep::Batches(self.batches.range(skip..end).map(|(batch, _)| batch.clone()).collect()))
+        Some(TailStep::Batches(self.batches.range(skip..end).map(|buffered| buffered.batch.clone()).collect()))
+    }
+
+    /// When the entry after log index `after` was applied, if that entry is in memory.
+    fn next_applied_at(&self, after: LogIndex) -> Option<Instant> {
+        let skip = usize::try_from(after.0.checked_sub(self.floor.0)?).ok()?;
+        Some(self.batches.get(skip)?.applied_at)
     }
 }
 
@@ -220,6 +234,8 @@ pub struct TailReader {
     kept: Arc<SharedRing>,
     after: LogIndex,
     has_priority: bool,
+    /// When the oldest entry of the last read was applied.
+    applied_at: Option<Instant>,
 }
 
 impl Drop for TailReader {
@@ -264,12 +280,18 @@ impl TailReader {
         }
     }
 
+    /// How long ago the oldest entry of the last read was applied. `None` if that read returned no entries.
+    pub fn time_since_applied(&self) -> Option<Duration> {
+        self.applied_at.map(|at| Instant::runtime_now() - at)
+    }
+
     fn poll_next_entries(&mut self) -> TailPollResult {
         let (step, stopped) = {
             let mut ring = self.kept.ring.lock();
             if self.has_priority {
                 ring.priority_read = Some(self.after);
             }
+            self.applied_at = ring.next_applied_at(self.after);
             (ring.read_after(self.after), ring.stopped)
         };
         match step {

@@ -65,6 +65,7 @@ pub(super) async fn run_dispatcher(
     sinks: Arc<Sinks>,
     mut stop: watch::Receiver<bool>,
 ) {
+    let latency = metrics::histogram!("skein_commit_to_delivery_seconds");
     loop {
         let next = tokio::select! {
             step = reader.next() => step.map(DispatcherWork::Step),
@@ -76,6 +77,10 @@ pub(super) async fn run_dispatcher(
                 for batch in batches.iter() {
                     dispatch(&tail, batch, &sinks).await;
                     tail.set_last_dispatched(batch.applied.index);
+                }
+                let has_records = batches.iter().any(|batch| !batch.applied.records.is_empty());
+                if has_records && let Some(elapsed) = reader.time_since_applied() {
+                    latency.record(elapsed);
                 }
             }
             Some(DispatcherWork::Step(TailStep::Reset { floor })) => {

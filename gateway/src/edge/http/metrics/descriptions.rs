@@ -50,6 +50,11 @@ fn describe_connection_metrics() {
     describe_counter!("skein_requests_refused_total", "Requests answered with an error");
     describe_counter!("skein_messages_sent_total", "Messages acknowledged as durable, including retries");
     describe_counter!("skein_deliveries_total", "Records delivered live, to connections that are not lagging");
+    describe_histogram!(
+        "skein_commit_to_delivery_seconds",
+        "Time from applying a committed entry until its records are handed to the gateways. Of entries that are \
+             dispatched together, the oldest is measured"
+    );
     describe_counter!(
         "skein_attaches_total",
         "Subscriptions to shards: one per connection and shard, and another each time a connection lags or \
