@@ -24,8 +24,12 @@ fn write_chat(path: &Path) {
 
 /// Returns a process's resident memory, excluding its executable, which is large in a debug build.
 pub fn heap_bytes(pid: u32) -> u64 {
+    process_bytes(pid, "RssAnon:")
+}
+
+fn process_bytes(pid: u32, field: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
+    let kib = status.lines().find_map(|line| line.strip_prefix(field)).unwrap();
     kib.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10
 }
 
@@ -62,6 +66,28 @@ fn a_node_is_within_its_budget_after_a_burst_and_reports_its_use() {
     let metrics = get(&env.http, "/metrics");
     assert!(metrics.contains(&format!("skein_memory_budget_bytes {MEMORY_BUDGET_BYTES}\n")), "{metrics}");
     assert!(metrics.contains("skein_memory_used_bytes{part=\"dedup\"}"), "{metrics}");
+}
+
+#[test]
+fn an_overloaded_node_refuses_messages_before_it_exceeds_its_budget_and_loses_none_that_it_acknowledged() {
+    // How long it takes to exhaust the budget depends on the speed of the machine.
+    let is_exhausted = [8, 20, 40].into_iter().any(overload_new_node);
+    assert!(is_exhausted, "no message was refused for lack of memory");
+}
+
+/// Sends to a new node at the maximum rate, and checks its peak memory and that every acknowledged message arrived.
+/// Returns whether the node refused messages for lack of memory.
+fn overload_new_node(seconds: u32) -> bool {
+    const BUDGET_BYTES: u64 = 224 << 20;
+    let budget = format!("process.memory={BUDGET_BYTES}");
+    let mut env = TestNode::unstarted(tempfile::tempdir().unwrap()).with_server_args(&["--set", &budget]);
+    env.start();
+    let load = format!("bench send --conversations 64 --batch 64 --window 32 --rate max --seconds {seconds}");
+    let report = env.admin(&load.split(' ').collect::<Vec<_>>()).remove(0);
+    assert_eq!((&report["lost"], &report["received"]), (&json!(0), &report["acked"]), "{report}");
+    let peak = process_bytes(env.pid().unwrap(), "VmHWM:");
+    assert!(peak <= BUDGET_BYTES, "the node peaked at {} MiB: {}", peak >> 20, get(&env.http, "/status"));
+    !get(&env.http, "/metrics").contains("skein_memory_refused_total 0\n")
 }
 
 #[test]
