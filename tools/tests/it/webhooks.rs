@@ -312,9 +312,8 @@ fn webhooks_are_validated_listed_without_secrets_and_removed() {
         let refused = run_webhook_command(&env, &["set", "x", url, "--secret-stdin"]).ended_with(3);
         assert!(refused.stderr_text().contains(words) && !refused.stderr_text().contains("hush"), "{refused}");
     }
-    assert!(
-        run_webhook_command(&env, &["set", "x", &receiver.url()]).ended_with(3).stderr_text().contains("no secret")
-    );
+    let refused = run_webhook_command(&env, &["set", "x", &receiver.url()]).ended_with(3).stderr_text();
+    assert!(refused.contains("no secret") && refused.contains("--secret-stdin"), "{refused}");
     run_webhook_command(&env, &["replay", "x", "--since", "1h"]).ended_with(3);
     run_webhook_command(&env, &["replay", "people", "--since", "1h"]).ended_with(3);
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand, ValueEnum};
-use gateway::client::Webhook;
+use gateway::client::{Error, Webhook};
 use logstore::id::TimeMs;
 use serde::Serialize;
 
@@ -139,7 +139,13 @@ async fn set_webhook(args: SetArgs, globals: &Globals) -> Result<Vec<Webhook>, F
     let secret = piped_secret(args.secret_stdin)?;
     let wants =
         [EventCategory::Messages, EventCategory::Groups, EventCategory::Presence].map(|one| args.events.contains(&one));
-    Ok(connect(&args.admin, globals).await?.0.set_webhook(&args.name, &args.url, &secret, wants).await?)
+    match connect(&args.admin, globals).await?.0.set_webhook(&args.name, &args.url, &secret, wants).await {
+        // Only the server knows whether the webhook exists, in which case it keeps its secret.
+        Err(Error::Refused(refusal)) if !args.secret_stdin && refusal.message.contains("no secret") => {
+            Err(Failure::Refused(anyhow::anyhow!("{refusal}; a new webhook needs one: pipe it in with --secret-stdin")))
+        }
+        result => Ok(result?),
+    }
 }
 
 /// Reads the webhook signing secret from standard input if `from_stdin` is set. An empty string means no secret was
