@@ -128,7 +128,15 @@ async fn readyz(State(pages): State<HttpState>) -> Response {
 }
 
 async fn metrics_page(State(pages): State<HttpState>) -> Response {
-    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], pages.metrics.render()).into_response()
+    pages.readiness.sample_gauge().await;
+    let render = move || {
+        metrics::sample_gauges(&(pages.status)(StatusQuery::default()));
+        metrics::render(&pages.metrics)
+    };
+    match tokio::task::spawn_blocking(render).await {
+        Ok(page) => ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], page).into_response(),
+        Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+    }
 }
 
 async fn status_page(State(pages): State<HttpState>, Query(query): Query<StatusQuery>) -> Response {

@@ -55,6 +55,8 @@ pub(crate) struct Readiness {
     phase: AtomicU8,
     last: Mutex<ProbeState>,
     waits: parking_lot::Mutex<WaitReasonFn>,
+    /// The result of the last probe. It is outside `last`, which is locked for the duration of a probe.
+    last_probe_passed: parking_lot::Mutex<Option<bool>>,
 }
 
 #[derive(Default)]
@@ -68,7 +70,8 @@ impl Readiness {
     /// Creates the initial state, which is not ready until [`Readiness::serve`] is called.
     pub fn starting() -> Readiness {
         let waits = parking_lot::Mutex::new(Box::new(|| None) as WaitReasonFn);
-        Readiness { phase: AtomicU8::new(PHASE_STARTING), last: Mutex::default(), waits }
+        let last_probe_passed = parking_lot::Mutex::new(None);
+        Readiness { phase: AtomicU8::new(PHASE_STARTING), last: Mutex::default(), waits, last_probe_passed }
     }
 
     /// Sets a fixed description of what the process is waiting for.
@@ -92,6 +95,19 @@ impl Readiness {
         self.report().await.waiting_for.clone()
     }
 
+    /// Sets the gauge `skein_ready`. Probes the shards only if they have never been probed, so that scraping neither
+    /// writes to the log nor waits for a shard that is down.
+    pub async fn sample_gauge(&self) {
+        let last_probe_passed = *self.last_probe_passed.lock();
+        let passed = match last_probe_passed {
+            Some(passed) => passed,
+            None => self.report().await.ready,
+        };
+        let is_serving = self.phase.load(Ordering::Acquire) == PHASE_SERVING;
+        let is_ready = passed && is_serving && self.current_wait_reason().is_none();
+        metrics::gauge!("skein_ready").set(f64::from(u8::from(is_ready)));
+    }
+
     fn current_wait_reason(&self) -> Option<String> {
         (self.waits.lock())()
     }
@@ -108,7 +124,6 @@ impl Readiness {
     /// Marks the node as permanently not ready.
     pub fn drain(&self) {
         self.phase.store(PHASE_DRAINING, Ordering::Release);
-        metrics::gauge!("skein_ready").set(0.0);
     }
 
     /// Returns the readiness report. It may be cached for up to half a second.
@@ -140,7 +155,7 @@ impl Readiness {
             None => Vec::new(),
         };
         let ready = !shards.is_empty() && shards.iter().all(|shard| shard.ready);
-        metrics::gauge!("skein_ready").set(if ready { 1.0 } else { 0.0 });
+        *self.last_probe_passed.lock() = Some(ready);
         let state = if ready { "ready" } else { last.otherwise };
         let waiting_for = if ready { None } else { self.current_wait_reason().or_else(|| first_failure(&shards)) };
         let answer = Arc::new(ReadinessReport { ready, state, waiting_for, shards });

@@ -100,18 +100,18 @@ pub(crate) struct MemoryStatus {
 /// The status of one shard.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct ShardSummary {
-    shard: u16,
-    leading: bool,
+    pub shard: u16,
+    pub leading: bool,
     term: u64,
-    last_index: u64,
-    applied: u64,
+    pub last_index: u64,
+    pub applied: u64,
     unsealed_records: u64,
     conversations: u64,
     buckets: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     digest: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    troubles: Vec<String>,
+    pub troubles: Vec<String>,
 }
 
 /// The durability guarantee for acknowledged messages, as shown by `/status`.

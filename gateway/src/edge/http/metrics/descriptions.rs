@@ -6,6 +6,7 @@ use metrics::{Unit, describe_counter, describe_gauge, describe_histogram};
 pub(super) fn register_descriptions() {
     describe_process_metrics();
     describe_connection_metrics();
+    describe_request_metrics();
     describe_abuse_metrics();
     describe_shard_metrics();
     describe_storage_metrics();
@@ -15,7 +16,10 @@ pub(super) fn register_descriptions() {
 
 fn describe_process_metrics() {
     describe_gauge!("skein_build_info", "Always 1, with the version as a label");
-    describe_gauge!("skein_ready", "1 if every shard could commit at the last readiness check");
+    describe_gauge!(
+        "skein_ready",
+        "1 if the process is serving, is in contact with every shard's leader, and passed its last readiness check"
+    );
     describe_gauge!(
         "skein_certificate_expiry_timestamp_seconds",
         "Unix time at which a certificate in use expires, by its configuration key"
@@ -27,7 +31,8 @@ fn describe_process_metrics() {
     describe_counter!("skein_log_lines_dropped_total", "Log lines lost because stderr was closed, full or not read");
     describe_counter!(
         "skein_stage_cpu_nanoseconds_total",
-        "CPU time on all threads, by stage: apply, seal (writing segment files) or merge (compaction)"
+        "CPU time on all threads, by stage: apply, seal (writing segment files) or merge (compaction). Also \
+             exported in seconds, as `skein_stage_cpu_seconds_total`"
     );
 }
 
@@ -74,6 +79,24 @@ fn describe_connection_metrics() {
     );
 }
 
+fn describe_request_metrics() {
+    describe_histogram!(
+        "skein_request_duration_seconds",
+        "Time from the start of a request on the gateway until its response is queued. Omits sends, pings and other \
+             requests that only change the connection"
+    );
+    describe_histogram!(
+        "skein_send_to_durable_seconds",
+        "Time from the start of a send request on the gateway until its messages are durable, once per request"
+    );
+    describe_counter!(
+        "skein_send_availability_total",
+        "Messages by outcome: in_time (durable within 2 s), late, or failed (refused because of the server)"
+    );
+    describe_counter!("skein_request_errors_total", "Requests answered with an error, by error code");
+    describe_counter!("skein_message_errors_total", "Refused messages in send requests, by error code");
+}
+
 fn describe_abuse_metrics() {
     describe_counter!("skein_login_failures_total", "Requests with a wrong password or invite code");
     describe_counter!(
@@ -88,6 +111,14 @@ fn describe_abuse_metrics() {
 }
 
 fn describe_shard_metrics() {
+    describe_gauge!("skein_shards", "Shards on this node");
+    describe_gauge!("skein_shards_led", "Shards that this node leads");
+    describe_gauge!("skein_shards_with_problems", "Shards that report a problem in the `troubles` of `/status`");
+    describe_gauge!("skein_unapplied_entries", "Entries in this node's logs that it has not applied yet, in all shards");
+    describe_gauge!(
+        "skein_shard_applied_index",
+        "Index of the last log entry that this node has applied. The difference from other nodes is its lag"
+    );
     describe_counter!("skein_messages_stored_total", "Messages in this node's log, including those found at startup");
     describe_counter!(
         "skein_proposals_refused_total",
@@ -123,6 +154,8 @@ fn describe_shard_metrics() {
 }
 
 fn describe_storage_metrics() {
+    describe_gauge!("skein_disk_size_bytes", "Size of the file system that holds the data directory");
+    describe_gauge!("skein_disk_available_bytes", "Free space on the file system that holds the data directory");
     describe_counter!("skein_journal_bytes_total", "Bytes of blocks written to the journal and synced");
     describe_counter!(
         "skein_journal_copied_bytes_total",

@@ -6,6 +6,9 @@ use std::time::Duration;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 
 mod descriptions;
+mod sampled;
+
+pub(crate) use sampled::sample_gauges;
 
 /// The histogram buckets for every metric that is measured in seconds. They cover 50 µs to 10 s, which is the range of
 /// ack and fsync latencies.
@@ -41,7 +44,28 @@ fn register_initial_series() {
     metrics::counter!("skein_sealed_raw_bytes_total").increment(0);
     metrics::counter!("skein_login_failures_total").increment(0);
     metrics::gauge!("skein_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
-    metrics::gauge!("skein_ready").set(0.0);
+    metrics::counter!("skein_seal_failures_total").increment(0);
+    metrics::counter!("skein_log_lines_dropped_total").increment(0);
+    metrics::counter!("skein_reloads_total", "result" => "failed").increment(0);
+}
+
+/// Renders all metrics in the Prometheus text format.
+pub(crate) fn render(handle: &PrometheusHandle) -> String {
+    let page = handle.render();
+    let stage_cpu = stage_cpu_in_seconds(&page);
+    page + &stage_cpu
+}
+
+/// Repeats the counter `skein_stage_cpu_nanoseconds_total` of a rendered page in seconds, the base unit that Prometheus
+/// asks for. It cannot be recorded that way, because the recorder's counters are integers.
+fn stage_cpu_in_seconds(page: &str) -> String {
+    const NAME: &str = "skein_stage_cpu_seconds_total";
+    let convert = |line: &str| {
+        let (labels, nanoseconds) = line.strip_prefix("skein_stage_cpu_nanoseconds_total")?.rsplit_once(' ')?;
+        Some(format!("{NAME}{labels} {}\n", nanoseconds.parse::<f64>().ok()? / 1e9))
+    };
+    let series: String = page.lines().filter_map(convert).collect();
+    format!("# HELP {NAME} CPU time on all threads, by stage\n# TYPE {NAME} counter\n{series}")
 }
 
 /// Periodically aggregates metric samples into histograms, until the future is dropped. Otherwise the samples would
@@ -51,8 +75,5 @@ pub(crate) async fn run_histogram_upkeep(handle: PrometheusHandle) {
     loop {
         turns.tick().await;
         handle.run_upkeep();
-        if let Some(bytes) = crate::config::resident_bytes() {
-            metrics::gauge!("skein_memory_resident_bytes").set(bytes as f64);
-        }
     }
 }
