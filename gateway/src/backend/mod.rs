@@ -14,6 +14,7 @@
 //! | `in_process`, `remote` | the two implementations of [`Core`] |
 //! | `ipconf` | the list of gateways that clients may connect to |
 //! | `link` | the protocol between a gateway process and a core process |
+//! | `request_id` | the id that connects a request's log events in both processes |
 //!
 //! Invariant: nothing here imports `edge`. Handlers see a [`Caller`], never a connection or a session.
 
@@ -28,9 +29,11 @@ pub(crate) mod link;
 pub(crate) mod local;
 mod missed;
 pub(crate) mod remote;
+mod request_id;
 
 pub(crate) use self::core::{Answer, Core, Positions, SubscribeError, merge_refusals};
 pub(crate) use caller::{Caller, SESSION_CHECK_BODY};
 pub(crate) use entry_encoder::{EncodedEntry, EntryEncoder, RecordSpan};
 pub(crate) use handles::{ConnectionHandle, GatewayHandle};
 pub(crate) use missed::Missed;
+pub(crate) use request_id::RequestId;

@@ -32,6 +32,7 @@ mod live_import_interrupted;
 mod load_balancer;
 mod log;
 mod log_compaction;
+mod logs;
 mod memory;
 mod minority;
 mod module_cycles;

@@ -20,7 +20,7 @@ use super::proto::{self, answer, question};
 use super::server::{RequestGuard, ServerState, refusal_response};
 use crate::auth::{Claims, TOKEN_PROOF_BYTES, Throttle};
 use crate::backend::local::LocalCore;
-use crate::backend::{Caller, Core, Missed, SubscribeError, merge_refusals};
+use crate::backend::{Caller, Core, Missed, RequestId, SubscribeError, merge_refusals};
 use crate::wire::convert as wire;
 use crate::wire::operation::{Operation, Who};
 
@@ -108,7 +108,12 @@ impl RequestHandler {
         let refusals = self.remove_invalid_messages(sender, &mut messages);
         self.followed.senders.lock().insert(origin);
         let (reply, replied) = oneshot::channel();
-        let done = move |outcomes: Vec<SendOutcome>| drop(reply.send(merge_refusals(outcomes, refusals)));
+        let id = RequestId { connection: origin, number: send.request_id };
+        let done = move |outcomes: Vec<SendOutcome>| {
+            let outcomes = merge_refusals(outcomes, refusals);
+            id.log_send(&outcomes);
+            drop(reply.send(outcomes));
+        };
         if messages.is_empty() {
             done(Vec::new());
         } else {
@@ -148,13 +153,13 @@ impl RequestHandler {
         let core = self.served.core.clone();
         if ask.proof.len() <= TOKEN_PROOF_BYTES {
             let asker = authorized_caller(&core, operation, &ask);
-            return run_operation(core, operation, asker, ask.body);
+            return run_operation(core, operation, asker, ask);
         }
         // Verifying a token's signature takes longer than anything else here.
         let checking = self.checking.clone();
         let answered = tokio::spawn(async move {
             let asker = checking.run(|| authorized_caller(&core, operation, &ask)).await;
-            run_operation(core, operation, asker, ask.body).await
+            run_operation(core, operation, asker, ask).await
         });
         let failed = || refusal_response(&RequestError::new(Code::Internal, "the request failed on the core node"));
         answered.map(move |answered| answered.unwrap_or_else(|_| failed())).boxed()
@@ -282,11 +287,15 @@ fn run_operation(
     core: Arc<LocalCore>,
     operation: Operation,
     asker: Result<(Caller, Option<Bytes>), RequestError>,
-    body: Bytes,
+    ask: proto::Ask,
 ) -> BoxFuture<'static, answer::What> {
+    let (id, body) = (RequestId { connection: ConnectionId(ask.connection), number: ask.request_id }, ask.body);
     let (caller, pass) = match asker {
         Ok(asker) => asker,
-        Err(fault) => return ready(refusal_response(&fault)).boxed(),
+        Err(fault) => {
+            id.log(operation, Some(&fault));
+            return ready(refusal_response(&fault)).boxed();
+        }
     };
     let what = move |answer| match (answer, pass) {
         (Ok(body), None) => answer::What::Body(body),
@@ -294,10 +303,12 @@ fn run_operation(
         (Err(fault), _) => refusal_response(&fault),
     };
     if let Some(answer) = core.answer_now(caller, operation, &body) {
+        id.log(operation, answer.as_ref().err());
         return ready(what(answer)).boxed();
     }
     // Run the operation on a separate task, so that it makes progress even while the gateway is not reading responses.
-    let answering = tokio::spawn(tokio::time::timeout(ANSWER_WITHIN, core.answer(caller, operation, body)));
+    let answering = id.trace(operation, core.answer(caller, operation, body));
+    let answering = tokio::spawn(tokio::time::timeout(ANSWER_WITHIN, answering));
     let late =
         || RequestError::later(Code::Timeout, "the request timed out; its outcome is unknown", ANSWER_WITHIN / 10);
     answering.map(move |answer| what(answer.ok().and_then(Result::ok).unwrap_or_else(|| Err(late())))).boxed()

@@ -423,11 +423,6 @@ pub struct InFlight {
 }
 
 impl InFlight {
-    /// The id of the connection that the request arrived on.
-    pub fn connection_id(&self) -> ConnectionId {
-        self.connection.id
-    }
-
     /// Answers and completes the request. The response is queued before the request stops counting as in flight, so a
     /// drain, which waits for requests in flight, cannot close the connection in between.
     pub fn reply(self, operation: u16, request_id: u32, write: impl FnOnce(&mut BytesMut)) {

@@ -11,6 +11,7 @@ use skein_protocol::limits::{CLIENT_CHARS_MAX, CURSOR_STEPS_MAX, DEVICE_BYTES_MA
 
 use super::state_machine::Timeouts;
 use crate::auth::Claims;
+use crate::backend::RequestId;
 use crate::edge::connection::feed::{Bounds, Feed, Interest};
 use crate::edge::connection::{Connection, SignedIn};
 use crate::edge::session::{Gateway, count_admin_refusal, is_admin_token};
@@ -35,10 +36,14 @@ pub(super) async fn answer(
     body: Bytes,
 ) -> Option<Claims> {
     let in_flight = connection.begin(body.len());
-    match greet(&gateway, &connection, header, body).await {
+    let began = Instant::now();
+    let greeted = greet(&gateway, &connection, header, body).await;
+    gateway.metrics().record_request(Operation::Hello, began.elapsed());
+    RequestId { connection: connection.id(), number: header.request_id }.log(Operation::Hello, greeted.as_ref().err());
+    match greeted {
         Ok(claims) => Some(claims),
         Err(fault) => {
-            gateway.metrics().requests_refused.increment(1);
+            gateway.metrics().count_refusal(fault.code);
             in_flight.refuse(header.operation, header.request_id, &Operation::Hello.told(fault));
             None
         }

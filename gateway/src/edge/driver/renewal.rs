@@ -42,7 +42,7 @@ impl Renewal {
                 claims
             }
             Err(error) => {
-                self.gateway.metrics().requests_refused.increment(1);
+                self.gateway.metrics().count_refusal(error.code);
                 in_flight.refuse(header.operation, header.request_id, &Operation::RenewToken.told(error));
                 None
             }

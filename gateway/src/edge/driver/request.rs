@@ -7,14 +7,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use fanout::{Code, RequestError};
 use futures::future::BoxFuture;
-use logstore::id::ConnectionId;
 use skein_protocol::limits::{ANSWER_BYTES_MAX, ANSWER_WITHIN};
 use skein_protocol::operation::Who;
 
 use super::hello;
 use super::send::ConnectionSendState;
 use crate::auth::Role;
-use crate::backend::{Answer, Caller};
+use crate::backend::{Answer, Caller, RequestId};
 use crate::edge::abuse::PasswordAttempt;
 use crate::edge::connection::feed::Interest;
 use crate::edge::connection::{Connection, InFlight};
@@ -66,9 +65,12 @@ fn forward_to_core(
     header: Header,
     body: Bytes,
 ) -> Result<(), RequestError> {
+    let began = Instant::now();
     let Some(answer) = gateway.core().answer_now(caller, operation, &body) else {
         return spawn(gateway, connection, caller, operation, header, body);
     };
+    gateway.metrics().record_request(operation, began.elapsed());
+    RequestId { connection: connection.id(), number: header.request_id }.log(operation, answer.as_ref().err());
     let answer = answer?;
     connection.reply(header.operation, header.request_id, |out| out.extend_from_slice(&answer));
     Ok(())
@@ -88,15 +90,22 @@ fn spawn(
     // after sending it.
     let answering = ask_core_with_throttling(gateway, connection, caller, operation, body)?;
     let (gateway, client) = (Arc::clone(gateway), connection.client().cloned());
+    let (id, began) = (RequestId { connection: connection.id(), number: header.request_id }, Instant::now());
     tokio::spawn(async move {
-        let answered = tokio::time::timeout(ANSWER_WITHIN, answering).await;
-        let result = answered.unwrap_or_else(|_| Err(timeout_error(operation))).and_then(check_response_size);
+        let result = id.trace(operation, answer_within_limits(operation, answering)).await;
+        gateway.metrics().record_request(operation, began.elapsed());
         if let Some(client) = client.filter(|_| result.is_ok() && operation.about().who == Who::Anybody) {
             client.restart_hello_timeout(Instant::now());
         }
         complete_request(&gateway, in_flight, header, result);
     });
     Ok(())
+}
+
+/// Awaits a response, and fails if it takes too long or is too large.
+async fn answer_within_limits(operation: Operation, answering: BoxFuture<'static, Answer>) -> Answer {
+    let answered = tokio::time::timeout(ANSWER_WITHIN, answering).await;
+    answered.unwrap_or_else(|_| Err(timeout_error(operation))).and_then(check_response_size)
 }
 
 /// Sends a request to the core node. Password checks first wait in the password queues, and reads are throttled during
@@ -135,17 +144,9 @@ fn complete_request(gateway: &Gateway, in_flight: InFlight, header: Header, resu
     match result {
         Ok(body) => in_flight.reply(header.operation, header.request_id, |out| out.extend_from_slice(&body)),
         Err(fault) => {
-            gateway.metrics().requests_refused.increment(1);
-            log_internal_error(in_flight.connection_id(), header.operation, &fault);
+            gateway.metrics().count_refusal(fault.code);
             in_flight.refuse(header.operation, header.request_id, &fault);
         }
-    }
-}
-
-/// Logs only internal errors. Other refusals concern only the client.
-fn log_internal_error(connection: ConnectionId, operation: u16, fault: &RequestError) {
-    if fault.code == Code::Internal {
-        tracing::error!(%connection, operation, %fault, "request failed");
     }
 }
 

@@ -13,7 +13,7 @@ use logstore::id::UserId;
 use parking_lot::Mutex;
 
 use super::resend::{Actions, Batch, Request, Resends, ScheduledResend};
-use crate::backend::{Caller, merge_refusals};
+use crate::backend::{Caller, RequestId, merge_refusals};
 use crate::edge::connection::feed::SendNumber;
 use crate::edge::connection::{Connection, InFlight, SharedState};
 use crate::edge::session::Gateway;
@@ -47,8 +47,9 @@ struct PendingSend {
     /// Identifies this send in the connection's delivery state. Set only if the connection receives live messages.
     number: Option<SendNumber>,
     in_flight: InFlight,
-    /// When the request began, if its latency is sampled for overload detection.
-    began: Option<Instant>,
+    began: Instant,
+    /// Whether the request's latency is reported to the overload detector.
+    is_sampled: bool,
 }
 
 impl ConnectionSendState {
@@ -65,7 +66,7 @@ impl ConnectionSendState {
             return Err(fault);
         }
         let mut in_order = self.order.lock();
-        let began = (*in_order == 0).then(Instant::now);
+        let (began, is_sampled) = (Instant::now(), *in_order == 0);
         *in_order = (*in_order + 1) % SAMPLE_INTERVAL;
         let mut resends = self.resends.lock();
         let given_up = resends.enter_epoch(request.epoch)?;
@@ -79,17 +80,22 @@ impl ConnectionSendState {
             placed.map_err(|fault| refused.push((position - 1, fault))).is_ok()
         });
         let number = self.register_send(header, request.want_accepted.then_some(count - refused.len()));
-        let sending = PendingSend { header, body, refused, number, in_flight, began };
+        let sending = PendingSend { header, body, refused, number, in_flight, began, is_sampled };
         if request.messages.is_empty() {
             drop(resends);
             self.answer(sending, Vec::new());
         } else {
             let number = resends.begin(sending, &mut request.messages);
             drop(resends);
-            self.forward_batch(caller.user, Batch { number, messages: request.messages });
+            let batch = Batch { number, messages: request.messages };
+            self.request_id(header).scope(|| self.forward_batch(caller.user, batch));
         }
         self.execute_actions(given_up);
         Ok(())
+    }
+
+    fn request_id(&self, header: Header) -> RequestId {
+        RequestId { connection: self.connection.id(), number: header.request_id }
     }
 
     /// Registers a send request with the connection's delivery state. If the client asked for early confirmation, also
@@ -141,13 +147,14 @@ impl ConnectionSendState {
     }
 
     fn answer(&self, sending: PendingSend, outcomes: Vec<SendOutcome>) {
-        let stored = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
-        self.gateway.metrics().count_sent(stored as u64);
-        if let Some(began) = sending.began {
-            self.gateway.limiter().overload.observe(&outcomes, began, Instant::now());
+        let PendingSend { header, refused, number, in_flight, began, is_sampled, .. } = sending;
+        let now = Instant::now();
+        if is_sampled {
+            self.gateway.limiter().overload.observe(&outcomes, began, now);
         }
-        let PendingSend { header, refused, number, in_flight, .. } = sending;
         let outcomes = if refused.is_empty() { outcomes } else { merge_refusals(outcomes, refused) };
+        self.gateway.metrics().record_send(&outcomes, now.saturating_duration_since(began));
+        self.request_id(header).log_send(&outcomes);
         let outcomes = to_client_outcomes(outcomes);
         #[cfg(feature = "plants")]
         let outcomes = restore_outcome_order(outcomes);

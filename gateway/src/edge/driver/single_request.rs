@@ -78,7 +78,7 @@ impl SingleRequest {
         let SingleRequest { guard, claims, operation, body, .. } = self;
         let (gateway, connection) = (guard.gateway(), guard.connection());
         if let Err(fault) = begin(gateway, connection, claims.as_ref(), operation, body).await {
-            gateway.metrics().requests_refused.increment(1);
+            gateway.metrics().count_refusal(fault.code);
             return Err(operation.told(fault));
         }
         let answer = std::future::poll_fn(|cx| poll_answer(connection, cx));

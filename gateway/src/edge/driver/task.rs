@@ -385,7 +385,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
             begun.map_err(|fault| operation.told(fault))
         });
         if let Err(fault) = done {
-            self.gateway.metrics().requests_refused.increment(1);
+            self.gateway.metrics().count_refusal(fault.code);
             self.connection.refuse(header.operation, header.request_id, &fault);
             if fault.code == Code::RateLimited && !self.is_signed_in() {
                 self.pause_for(REFUSAL_PAUSE, ResumeAction::Reading);

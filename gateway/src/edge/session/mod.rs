@@ -7,7 +7,7 @@
 //! | `catch_up` | subscribing an attached connection, and sending it what it missed |
 //! | `core_handle` | the calls that a core makes to its gateway |
 //! | `deliver`, `scheduler`, `wake` | live delivery: queueing records, ordering recipients, waking drivers |
-//! | `metrics`, `admin_refusals` | the gateway's counters |
+//! | `metrics`, `admin_refusals` | the gateway's counters and latency histograms |
 
 mod admin_refusals;
 mod authentication;

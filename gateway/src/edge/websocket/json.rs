@@ -115,7 +115,7 @@ impl JsonRequests {
             Ok(frame_bytes) => Ok(Conversion::Frame(frame_bytes)),
             Err(Refusal { operation, id, mut error }) => {
                 error.message.truncate(error.message.floor_char_boundary(ERROR_BYTES_MAX));
-                guard.gateway().metrics().requests_refused.increment(1);
+                guard.gateway().metrics().count_refusal(error.code);
                 guard.connection().refuse(operation.map_or(NO_OPERATION, Operation::number), id, &error);
                 Ok(Conversion::Refused)
             }

@@ -4,6 +4,7 @@
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::IsTerminal;
+use std::time::SystemTime;
 
 use anyhow::anyhow;
 use gateway::config::{Config, LogFormat};
@@ -35,12 +36,12 @@ pub fn start(config: &Config) -> anyhow::Result<LogLevel> {
         LogFormat::Auto => terminal || config.dev,
     };
     stdio::never_wait_for_stderr()?;
-    log_panics();
+    log_panics(human);
     let lines = fmt::layer().with_writer(|| stdio::Stderr);
     let lines = if human {
         lines.with_ansi(terminal).fmt_fields(EscapedFields).boxed()
     } else {
-        lines.json().flatten_event(true).map_event_format(EscapedJson).boxed()
+        lines.json().flatten_event(true).with_span_list(false).map_event_format(EscapedJson).boxed()
     };
     let started = tracing_subscriber::registry().with(filter).with(lines).try_init();
     started.map_err(|error| anyhow!("cannot start logging: {error}"))?;
@@ -55,13 +56,36 @@ fn build_log_filter(level: &str) -> anyhow::Result<EnvFilter> {
     EnvFilter::try_new(&directives).map_err(|error| anyhow!("key \"log.level\": {level:?}: {error}"))
 }
 
-/// Replaces the default panic hook, which can block on stderr, with a hook that writes to the log.
-fn log_panics() {
-    std::panic::set_hook(Box::new(|panic| {
-        eprintln!("thread '{}' {panic}", std::thread::current().name().unwrap_or("<unnamed>"));
+/// Replaces the default panic hook, which can block on stderr, with a hook that writes to the log. It does not use
+/// `tracing`, whose filter could drop the event.
+fn log_panics(human: bool) {
+    std::panic::set_hook(Box::new(move |panic| {
+        let mut text = format!("thread '{}' {panic}", std::thread::current().name().unwrap_or("<unnamed>"));
         let backtrace = Backtrace::capture();
         if backtrace.status() == BacktraceStatus::Captured {
-            eprintln!("{backtrace}");
+            text = format!("{text}\n{backtrace}");
         }
+        eprintln!("{}", if human { text } else { panic_as_json(&text) });
     }));
+}
+
+/// Formats the description of a panic like other events of the JSON log.
+fn panic_as_json(text: &str) -> String {
+    let timestamp = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
+    let event = serde_json::json!({ "timestamp": timestamp, "level": "ERROR", "message": text, "target": "panic" });
+    fanout::text::escape_output(&event.to_string()).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_panic_with_a_backtrace_is_one_line_of_json() {
+        let text = "thread 'main' panicked at \"x\":\n\u{1b}\u{202e}\n   0: main";
+        let line = panic_as_json(text);
+        assert!(line.is_ascii() && !line.contains('\n'), "{line}");
+        let event: serde_json::Value = serde_json::from_str(&line).unwrap();
+        assert_eq!((&event["level"], &event["message"]), (&"ERROR".into(), &text.into()));
+    }
 }

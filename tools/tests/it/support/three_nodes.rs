@@ -139,12 +139,19 @@ impl Server {
 
     /// Returns the next line of the log that contains `words`.
     pub fn wait_for_line(&self, words: &str) -> String {
-        let deadline = std::time::Instant::now() + TIMEOUT;
+        self.lines_until(words).pop().unwrap()
+    }
+
+    /// Returns the next lines of the log, up to and including the first that contains `words`.
+    pub fn lines_until(&self, words: &str) -> Vec<String> {
+        let (mut lines, deadline) = (Vec::new(), std::time::Instant::now() + TIMEOUT);
         loop {
             let line = self.lines.recv_timeout(deadline.saturating_duration_since(std::time::Instant::now()));
             let line = line.unwrap_or_else(|_| panic!("the server does not log {words:?}"));
-            if line.contains(words) {
-                return line;
+            let is_last = line.contains(words);
+            lines.push(line);
+            if is_last {
+                return lines;
             }
         }
     }

@@ -1,0 +1,84 @@
+//! The id that connects the log events of one client request, on its gateway and on the core node.
+//!
+//! An id is the connection's id and the number that the client gave the request's frame, such as `8162-7`. Events carry
+//! it as a field of the span `request`. A gateway sends the number to a remote core node with the request.
+//!
+//! Invariant: only ids, operation names and error codes are logged here, and the text of internal errors. A request's
+//! body, and the text of other errors, may hold a user's secrets or words.
+
+use std::fmt;
+
+use fanout::service::SendOutcome;
+use fanout::{Code, RequestError};
+use logstore::id::ConnectionId;
+use tracing::{Instrument, Level, Span};
+
+use super::core::Answer;
+use crate::wire::operation::Operation;
+
+tokio::task_local! {
+    /// The number of the request that the current task is handling.
+    static CURRENT_NUMBER: u32;
+}
+
+/// Identifies a client's request in logs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RequestId {
+    pub(crate) connection: ConnectionId,
+    /// The `request_id` in the header of the client's frame.
+    pub(crate) number: u32,
+}
+
+impl RequestId {
+    /// The number of the request that is being handled, or 0 if the gateway makes a request of its own.
+    pub(crate) fn current_number() -> u32 {
+        CURRENT_NUMBER.try_with(|number| *number).unwrap_or(0)
+    }
+
+    /// Calls `work` as part of this request. Opens no span, so it is cheap enough for sends.
+    pub(crate) fn scope<T>(self, work: impl FnOnce() -> T) -> T {
+        CURRENT_NUMBER.sync_scope(self.number, work)
+    }
+
+    /// Awaits `answering` in this request's span, and logs its outcome.
+    pub(crate) async fn trace(self, operation: Operation, answering: impl Future<Output = Answer>) -> Answer {
+        let logged = async move {
+            let answer = answering.await;
+            log_outcome(answer.as_ref().err());
+            answer
+        };
+        CURRENT_NUMBER.scope(self.number, logged).instrument(self.span(operation)).await
+    }
+
+    /// Logs the outcome of a request that was answered outside [`RequestId::trace`].
+    pub(crate) fn log(self, operation: Operation, error: Option<&RequestError>) {
+        if error.is_some_and(|error| error.code == Code::Internal) || tracing::enabled!(Level::DEBUG) {
+            self.span(operation).in_scope(|| log_outcome(error));
+        }
+    }
+
+    /// Logs the outcome of a send request: that of its first refused message, if there is one.
+    pub(crate) fn log_send(self, outcomes: &[SendOutcome]) {
+        self.log(Operation::Send, outcomes.iter().find_map(|outcome| outcome.as_ref().err()));
+    }
+
+    /// The span has the highest level, so that an event carries the id whatever `log.level` is.
+    fn span(self, operation: Operation) -> Span {
+        tracing::error_span!("request", request_id = %self, operation = operation.name())
+    }
+}
+
+impl fmt::Display for RequestId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.connection, self.number)
+    }
+}
+
+/// Only internal errors concern the operator. Other refusals concern the client.
+fn log_outcome(error: Option<&RequestError>) {
+    match error {
+        Some(fault) if fault.code == Code::Internal => tracing::error!(%fault, "request failed"),
+        Some(fault) => tracing::debug!(code = fault.code.name(), "request refused"),
+        None => tracing::debug!("request answered"),
+    }
+}
