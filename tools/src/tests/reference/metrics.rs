@@ -11,7 +11,7 @@ const INTRODUCTION: &str = "\
 
 A process serves its metrics in the Prometheus text format at `/metrics` on its HTTP port, by default
 `http://127.0.0.1:7401/metrics`. Most appear only after their first event. Histograms in seconds have buckets from 50 µs
-to 10 s; other histograms are exported as summaries. [Running a node](../operations/running.md) covers monitoring.
+to 10 s; other histograms are exported as summaries. [Monitoring](../operations/monitoring.md) explains the main ones.
 
 ";
 

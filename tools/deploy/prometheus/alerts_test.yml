@@ -1,0 +1,305 @@
+# Unit tests of the alert rules: promtool test rules alerts_test.yml
+# In each case the first check is before the alert is due, and the second is after the fault has lasted long enough.
+rule_files:
+  - alerts.yml
+
+tests:
+  - interval: 1m
+    input_series:
+      - series: 'up{job="skein",cluster="main",instance="a"}'
+        values: 1x20 0x40
+    alert_rule_test:
+      - { alertname: SkeinProcessDown, eval_time: 20m }
+      - alertname: SkeinProcessDown
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { job: skein, cluster: main, instance: a, severity: warning }
+            exp_annotations:
+              summary: A Skein process does not answer scrapes
+              runbook: docs/operations/runbook.md#skeinprocessdown
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_ready{job="skein",cluster="main",instance="a"}'
+        values: 1x20 0x40
+    alert_rule_test:
+      - { alertname: SkeinNotReady, eval_time: 20m }
+      - alertname: SkeinNotReady
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { job: skein, cluster: main, instance: a, severity: warning }
+            exp_annotations:
+              summary: A Skein process is running but not ready
+              runbook: docs/operations/runbook.md#skeinnotready
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_shards_led{job="skein",cluster="main",instance="a"}'
+        values: 4x20 3x40
+      - series: 'skein_shards{job="skein",cluster="main",instance="a"}'
+        values: 4x20 4x40
+    alert_rule_test:
+      - { alertname: SkeinShardsWithoutLeader, eval_time: 20m }
+      - alertname: SkeinShardsWithoutLeader
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { cluster: main, severity: critical }
+            exp_annotations:
+              summary: Some shards have no leader
+              runbook: docs/operations/runbook.md#skeinshardswithoutleader
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_send_availability_total{job="skein",cluster="main",instance="a",outcome="in_time"}'
+        values: 0+1000x20 21000+1000x40
+      - series: 'skein_send_availability_total{job="skein",cluster="main",instance="a",outcome="late"}'
+        values: 0+5x20 120+20x40
+    alert_rule_test:
+      - { alertname: SkeinSendsFailing, eval_time: 20m }
+      - alertname: SkeinSendsFailing
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { cluster: main, severity: critical }
+            exp_annotations:
+              summary: More than 1 % of messages are not durable within 2 s
+              runbook: docs/operations/runbook.md#skeinsendsfailing
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_commit_to_delivery_seconds_bucket{job="skein",cluster="main",instance="a",le="0.5"}'
+        values: 0+100x20 2050+50x40
+      - series: 'skein_commit_to_delivery_seconds_bucket{job="skein",cluster="main",instance="a",le="1"}'
+        values: 0+100x20 2100+100x40
+      - series: 'skein_commit_to_delivery_seconds_bucket{job="skein",cluster="main",instance="a",le="+Inf"}'
+        values: 0+100x20 2100+100x40
+    alert_rule_test:
+      - { alertname: SkeinDeliverySlow, eval_time: 20m }
+      - alertname: SkeinDeliverySlow
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { cluster: main, instance: a, severity: warning }
+            exp_annotations:
+              summary: Committed messages wait more than 0.5 s for delivery
+              runbook: docs/operations/runbook.md#skeindeliveryslow
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_request_errors_total{job="skein",cluster="main",instance="a",reason="internal"}'
+        values: 0+0x20 1+1x40
+      - series: 'skein_message_errors_total{job="skein",cluster="main",instance="a",reason="internal"}'
+        values: 0+0x20 0+0x40
+    alert_rule_test:
+      - { alertname: SkeinInternalErrors, eval_time: 20m }
+      - alertname: SkeinInternalErrors
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { cluster: main, instance: a, severity: warning }
+            exp_annotations:
+              summary: Requests fail with internal errors
+              runbook: docs/operations/runbook.md#skeininternalerrors
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_shard_applied_index{job="skein",cluster="main",instance="a",shard="0"}'
+        values: 0+100x20 2010+10x40
+      - series: 'skein_shard_applied_index{job="skein",cluster="main",instance="b",shard="0"}'
+        values: 50+100x61
+    alert_rule_test:
+      - { alertname: SkeinReplicaBehind, eval_time: 20m }
+      - alertname: SkeinReplicaBehind
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { cluster: main, instance: a, severity: warning }
+            exp_annotations:
+              summary: A node is more than a minute behind the others
+              runbook: docs/operations/runbook.md#skeinreplicabehind
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_shards_with_problems{job="skein",cluster="main",instance="a"}'
+        values: 0x20 1x40
+    alert_rule_test:
+      - { alertname: SkeinShardProblem, eval_time: 20m }
+      - alertname: SkeinShardProblem
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { job: skein, cluster: main, instance: a, severity: warning }
+            exp_annotations:
+              summary: A shard reports a problem, such as failed sealing or compaction
+              runbook: docs/operations/runbook.md#skeinshardproblem
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_corrupt_segments{job="skein",cluster="main",instance="a"}'
+        values: 0x20 1x40
+    alert_rule_test:
+      - { alertname: SkeinCorruptData, eval_time: 20m }
+      - alertname: SkeinCorruptData
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { cluster: main, instance: a, severity: critical }
+            exp_annotations:
+              summary: A node has corrupt data that it has not repaired
+              runbook: docs/operations/runbook.md#skeincorruptdata
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_node_unhealthy{job="skein",cluster="main",instance="a"}'
+        values: 0x20 1x40
+    alert_rule_test:
+      - { alertname: SkeinNodeUnhealthy, eval_time: 20m }
+      - alertname: SkeinNodeUnhealthy
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { cluster: main, instance: a, severity: warning }
+            exp_annotations:
+              summary: A node avoids leadership because of its disk
+              runbook: docs/operations/runbook.md#skeinnodeunhealthy
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_moves_in_progress{job="skein",cluster="main",instance="a"}'
+        values: 1x20 1x60
+    alert_rule_test:
+      - { alertname: SkeinMoveStuck, eval_time: 20m }
+      - alertname: SkeinMoveStuck
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: { cluster: main, severity: warning }
+            exp_annotations:
+              summary: Replicas have been moving between nodes for an hour
+              runbook: docs/operations/runbook.md#skeinmovestuck
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_memory_refused_total{job="skein",cluster="main",instance="a"}'
+        values: 0+0x20 100+100x40
+    alert_rule_test:
+      - { alertname: SkeinMemoryExhausted, eval_time: 20m }
+      - alertname: SkeinMemoryExhausted
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { job: skein, cluster: main, instance: a, severity: critical }
+            exp_annotations:
+              summary: A node refuses messages for lack of memory
+              runbook: docs/operations/runbook.md#skeinmemoryexhausted
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_memory_resident_bytes{job="skein",cluster="main",instance="a"}'
+        values: 90x20 110x40
+      - series: 'skein_memory_budget_bytes{job="skein",cluster="main",instance="a"}'
+        values: 100x20 100x40
+    alert_rule_test:
+      - { alertname: SkeinMemoryOverBudget, eval_time: 20m }
+      - alertname: SkeinMemoryOverBudget
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { job: skein, cluster: main, instance: a, severity: warning }
+            exp_annotations:
+              summary: A process uses more memory than its budget
+              runbook: docs/operations/runbook.md#skeinmemoryoverbudget
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_disk_available_bytes{job="skein",cluster="main",instance="a"}'
+        values: 11x20 9x40
+      - series: 'skein_disk_size_bytes{job="skein",cluster="main",instance="a"}'
+        values: 100x20 100x40
+    alert_rule_test:
+      - { alertname: SkeinDiskFilling, eval_time: 20m }
+      - alertname: SkeinDiskFilling
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { job: skein, cluster: main, instance: a, severity: warning }
+            exp_annotations:
+              summary: Less than a tenth of the data disk is free
+              runbook: docs/operations/runbook.md#skeindiskfilling
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_journal_sync_seconds_bucket{job="skein",cluster="main",instance="a",le="0.2"}'
+        values: 0+100x20 2050+50x40
+      - series: 'skein_journal_sync_seconds_bucket{job="skein",cluster="main",instance="a",le="0.5"}'
+        values: 0+100x20 2100+100x40
+      - series: 'skein_journal_sync_seconds_bucket{job="skein",cluster="main",instance="a",le="+Inf"}'
+        values: 0+100x20 2100+100x40
+    alert_rule_test:
+      - { alertname: SkeinDiskSlow, eval_time: 20m }
+      - alertname: SkeinDiskSlow
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { cluster: main, instance: a, severity: warning }
+            exp_annotations:
+              summary: Journal fsyncs take more than 0.2 s
+              runbook: docs/operations/runbook.md#skeindiskslow
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_clock_off_seconds{job="skein",cluster="main",instance="a"}'
+        values: 0.1x20 -0.6x40
+    alert_rule_test:
+      - { alertname: SkeinClockOff, eval_time: 20m }
+      - alertname: SkeinClockOff
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { job: skein, cluster: main, instance: a, severity: warning }
+            exp_annotations:
+              summary: A node's clock is more than 0.5 s from the cluster's median
+              runbook: docs/operations/runbook.md#skeinclockoff
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_certificate_expiry_timestamp_seconds{job="skein",cluster="main",instance="a"}'
+        values: 1211400x20 1211400x40
+    alert_rule_test:
+      - { alertname: SkeinCertificateExpiring, eval_time: 20m }
+      - alertname: SkeinCertificateExpiring
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { job: skein, cluster: main, instance: a, severity: warning }
+            exp_annotations:
+              summary: A certificate expires within 14 days
+              runbook: docs/operations/runbook.md#skeincertificateexpiring
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_login_failures_total{job="skein",cluster="main",instance="a"}'
+        values: 0+30x20 720+120x40
+    alert_rule_test:
+      - { alertname: SkeinPasswordGuessing, eval_time: 20m }
+      - alertname: SkeinPasswordGuessing
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { cluster: main, severity: warning }
+            exp_annotations:
+              summary: More than one login a second fails
+              runbook: docs/operations/runbook.md#skeinpasswordguessing
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_webhook_behind_entries{job="skein",cluster="main",instance="a",hook="archive"}'
+        values: 10x20 20000x40
+    alert_rule_test:
+      - { alertname: SkeinWebhookBehind, eval_time: 20m }
+      - alertname: SkeinWebhookBehind
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { cluster: main, hook: archive, severity: warning }
+            exp_annotations:
+              summary: A webhook is more than 10,000 log entries behind
+              runbook: docs/operations/runbook.md#skeinwebhookbehind
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_push_behind_entries{job="skein",cluster="main",instance="a"}'
+        values: 10x20 20000x40
+    alert_rule_test:
+      - { alertname: SkeinPushBehind, eval_time: 20m }
+      - alertname: SkeinPushBehind
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { cluster: main, severity: warning }
+            exp_annotations:
+              summary: Push notifications are more than 10,000 log entries behind
+              runbook: docs/operations/runbook.md#skeinpushbehind
