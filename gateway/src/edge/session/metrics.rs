@@ -125,7 +125,10 @@ impl Refusals {
 /// does `draining`, which sends the client to another gateway.
 fn is_server_failure(code: Code) -> bool {
     use Code::{Busy, Damaged, Internal, NoSpace, PredecessorFailed, ReadOnly, Timeout, Unavailable, Unchecked};
-    matches!(code, Busy | PredecessorFailed | NoSpace | Timeout | ReadOnly | Unavailable | Unchecked | Internal | Damaged)
+    matches!(
+        code,
+        Busy | PredecessorFailed | NoSpace | Timeout | ReadOnly | Unavailable | Unchecked | Internal | Damaged
+    )
 }
 
 #[cfg(test)]

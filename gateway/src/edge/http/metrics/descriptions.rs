@@ -114,7 +114,10 @@ fn describe_shard_metrics() {
     describe_gauge!("skein_shards", "Shards on this node");
     describe_gauge!("skein_shards_led", "Shards that this node leads");
     describe_gauge!("skein_shards_with_problems", "Shards that report a problem in the `troubles` of `/status`");
-    describe_gauge!("skein_unapplied_entries", "Entries in this node's logs that it has not applied yet, in all shards");
+    describe_gauge!(
+        "skein_unapplied_entries",
+        "Entries in this node's logs that it has not applied yet, in all shards"
+    );
     describe_gauge!(
         "skein_shard_applied_index",
         "Index of the last log entry that this node has applied. The difference from other nodes is its lag"

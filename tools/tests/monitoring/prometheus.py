@@ -1,0 +1,98 @@
+"""Runs Prometheus with the shipped rules, and checks metrics, alerts and dashboards with it."""
+
+import contextlib
+import json
+import re
+import subprocess
+import urllib.parse
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from programs import DEPLOY, REPOSITORY, free_address, get, running, wait_for
+
+RULES = DEPLOY / "prometheus/alerts.yml"
+# Released under this name, so it stays. `skein_stage_cpu_seconds_total` has the same values.
+KNOWN_LINT_PROBLEM = 'skein_stage_cpu_nanoseconds_total use base unit "seconds" instead of "nanoseconds"'
+# Replaces the minutes over which the rules and dashboards take rates.
+SHORT_RANGE = "10s"
+
+
+class Prometheus:
+    def __init__(self, address: str) -> None:
+        self.address = address
+
+    def query(self, expression: str) -> list[Any]:
+        response = json.loads(get(self.address, "/api/v1/query?" + urllib.parse.urlencode({"query": expression})))
+        return list(response["data"]["result"])
+
+    def wait_for_result(self, expression: str) -> None:
+        wait_for(expression, lambda: self.query(expression))
+
+    def wait_for_alert(self, name: str, labels: str) -> None:
+        self.wait_for_result(f'ALERTS{{alertname="{name}", alertstate="firing", {labels}}}')
+        print(f"{name} fires")
+
+
+@contextlib.contextmanager
+def scraping(work: Path, clusters: dict[str, list[str]]) -> Iterator[Prometheus]:
+    """Scrapes every second. The rules are the shipped ones, without their minutes of waiting."""
+    rules = re.sub(r"for: \w+", "for: 2s", RULES.read_text()).replace("[5m]", f"[{SHORT_RANGE}]")
+    (work / "alerts.yml").write_text(rules)
+    targets = [{"targets": addresses, "labels": {"cluster": name}} for name, addresses in clusters.items()]
+    configuration = {
+        "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
+        "rule_files": ["alerts.yml"],
+        "scrape_configs": [{"job_name": "skein", "static_configs": targets}],
+    }
+    (work / "prometheus.yml").write_text(json.dumps(configuration))
+    address = free_address()
+    paths = [f"--config.file={work}/prometheus.yml", f"--storage.tsdb.path={work}/tsdb"]
+    with running(["prometheus", *paths, f"--web.listen-address={address}"], work / "prometheus.log"):
+        yield Prometheus(address)
+
+
+def check_rules() -> None:
+    """Every alert must pass its unit test, name real metrics and have a section in the runbook."""
+    subprocess.run(["promtool", "check", "config", "prometheus.yml"], cwd=RULES.parent, check=True)
+    subprocess.run(["promtool", "test", "rules", "alerts_test.yml"], cwd=RULES.parent, check=True)
+    alerts = re.findall(r"- alert: (\w+)", RULES.read_text())
+    assert alerts == re.findall(r"- alertname: (\w+)", RULES.with_name("alerts_test.yml").read_text())
+    assert alerts == re.findall(r"^## (\w+)", (REPOSITORY / "docs/operations/runbook.md").read_text(), re.MULTILINE)
+    assert not (unknown := metric_names(RULES.read_text()) - documented_metrics()), unknown
+
+
+def check_metrics_page(address: str) -> None:
+    page = get(address, "/metrics")
+    lint = subprocess.run(["promtool", "check", "metrics"], input=page, capture_output=True, text=True)
+    problems = set((lint.stdout + lint.stderr).splitlines())
+    assert problems <= {KNOWN_LINT_PROBLEM} and (problems or lint.returncode == 0), problems
+
+
+def check_dashboards(prometheus: Prometheus) -> None:
+    """Every query must be valid, and return data unless it needs a metric whose first event has not happened."""
+    scraped = metric_names(get(prometheus.address, "/api/v1/label/__name__/values"))
+    with_data = 0
+    for expression in (expressions := list(dashboard_queries())):
+        prometheus.query(expression)
+        missing = metric_names(expression) - scraped
+        assert missing <= documented_metrics(), expression
+        if not missing:
+            prometheus.wait_for_result(expression.removesuffix(" > 0"))
+            with_data += 1
+    print(f"{len(expressions)} dashboard queries are valid, and {with_data} return data")
+
+
+def dashboard_queries() -> Iterator[str]:
+    for path in sorted((DEPLOY / "grafana").glob("*.json")):
+        for panel in json.loads(path.read_text())["panels"]:
+            for target in panel["targets"]:
+                yield target["expr"].replace("$cluster", "main").replace("$__rate_interval", "1m")
+
+
+def documented_metrics() -> set[str]:
+    return metric_names((REPOSITORY / "docs/reference/metrics.md").read_text())
+
+
+def metric_names(text: str) -> set[str]:
+    return {re.sub(r"_(bucket|count|sum)$", "", name) for name in re.findall(r"\bskein_\w+", text)}
