@@ -4,15 +4,17 @@
 //!   begin ──▶ push, push, ... ──▶ finish: synced, then verified to the last byte ──▶ name_arrived: named, directory synced
 //! ```
 //!
-//! Invariants: a file that has not received its final name is removed at the next startup, like every unfinished file.
+//! Invariants: a file that has not received its final name is removed at the next startup, like every unfinished file,
+//! unless the replica keeps it to resume the transfer.
 //! A file gets its final name only if it matches its description in the manifest.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
 
 use super::{Manifest, SegmentSet, open_and_check_segment};
+use crate::id::ShardId;
 use crate::io::{Context, DataFile, Disk};
-use crate::segment::format::TEMP_FILE_SUFFIX;
+use crate::segment::format::{SEGMENT_FILE_SUFFIX, TEMP_FILE_SUFFIX};
 use crate::segment::{BlockCache, SegmentInfo, shard_dir};
 use crate::{Error, Result};
 
@@ -35,6 +37,18 @@ impl Arriving {
         remove_if_exists(&**disk, &path)?;
         let file = disk.create(&path).context("create", &path)?;
         Ok(Arriving { disk: disk.clone(), info: info.clone(), file, held: 0 })
+    }
+
+    /// Continues with the bytes that were received before a restart, or begins anew if there are none. They may be
+    /// incomplete or belong to another file: [`Arriving::finish`] then fails.
+    pub fn resume(disk: &Arc<dyn Disk>, info: &SegmentInfo) -> Result<Arriving> {
+        let kept = disk.open(&temp_path(info)).and_then(|file| Ok((file.len()?, file)));
+        match kept {
+            Ok((held, file)) if held <= info.file_bytes => {
+                Ok(Arriving { disk: disk.clone(), info: info.clone(), file, held })
+            }
+            _ => Arriving::begin(disk, info),
+        }
     }
 
     /// The metadata of the expected segment.
@@ -77,6 +91,14 @@ impl Arriving {
     pub fn forget(disk: &dyn Disk, info: &SegmentInfo) -> Result<()> {
         remove_if_exists(disk, &temp_path(info))
     }
+
+    /// Removes all files that were received for a shard and not installed.
+    pub fn forget_all(disk: &dyn Disk, shard: ShardId) -> Result<()> {
+        let dir = shard_dir(shard);
+        let names = disk.list(&dir).context("list", &dir)?;
+        let mut received = names.iter().filter(|name| is_arriving(name));
+        received.try_for_each(|name| remove_if_exists(disk, &format!("{dir}/{name}")))
+    }
 }
 
 impl SegmentSet {
@@ -100,6 +122,11 @@ impl SegmentSet {
         }
         self.disk.sync_dir(&dir).context("sync", &dir)
     }
+}
+
+/// Whether a file name is that of a segment that is being received.
+pub(super) fn is_arriving(name: &str) -> bool {
+    name.strip_suffix(TEMP_FILE_SUFFIX).is_some_and(|name| name.ends_with(SEGMENT_FILE_SUFFIX))
 }
 
 fn temp_path(info: &SegmentInfo) -> String {

@@ -102,10 +102,19 @@ impl SegmentSet {
     /// Removes the leftovers of a crash: temporary files, and segments that the manifest does not list. Call this at
     /// startup, before any segment is written or merged. Returns the removed paths.
     pub fn remove_leftovers(&self) -> Result<Vec<String>> {
+        self.remove_leftovers_except(|_| false)
+    }
+
+    /// Like [`SegmentSet::remove_leftovers`], but keeps the files that [`Arriving::resume`] can continue.
+    pub fn remove_leftovers_except_arriving(&self) -> Result<Vec<String>> {
+        self.remove_leftovers_except(incoming::is_arriving)
+    }
+
+    fn remove_leftovers_except(&self, is_kept: impl Fn(&str) -> bool) -> Result<Vec<String>> {
         let dir = shard_dir(self.manifest.shard());
         let listed: Vec<_> = self.manifest.segments().iter().map(SegmentInfo::path).collect();
         let mut removed = Vec::new();
-        for name in self.disk.list(&dir).context("list", &dir)? {
+        for name in self.disk.list(&dir).context("list", &dir)?.into_iter().filter(|name| !is_kept(name)) {
             let path = format!("{dir}/{name}");
             if name.ends_with(TEMP_FILE_SUFFIX) || (name.ends_with(SEGMENT_FILE_SUFFIX) && !listed.contains(&path)) {
                 self.disk.remove(&path).context("remove", &path)?;

@@ -104,6 +104,25 @@ fn a_segment_that_differs_from_its_description_is_not_installed() {
 }
 
 #[test]
+fn a_transfer_resumes_from_the_bytes_that_a_restart_kept() {
+    let (here, there) = (FaultyDisk::new(), FaultyDisk::new());
+    let (ours, theirs) = (build_replica(&here, 0, 0), build_replica(&there, 1, 0));
+    let segment = theirs.set.segment(SegmentOrdinal(1)).unwrap();
+    let (info, mut bytes) = (segment.info(), vec![0; segment.info().file_bytes as usize]);
+    segment.read_file(0, &mut bytes).unwrap();
+    Arriving::resume(&here.handle(), info).unwrap().push(&bytes[..100]).unwrap();
+
+    assert!(ours.set.remove_leftovers_except_arriving().unwrap().is_empty());
+    let mut resumed = Arriving::resume(&here.handle(), info).unwrap();
+    assert_eq!(resumed.held(), 100);
+    resumed.push(&bytes[100..]).unwrap();
+    resumed.finish().unwrap();
+
+    Arriving::forget_all(&*here.handle(), info.span.shard).unwrap();
+    assert_eq!(Arriving::resume(&here.handle(), info).unwrap().held(), 0);
+}
+
+#[test]
 fn an_install_survives_power_loss_at_every_step() {
     let there = FaultyDisk::new();
     let theirs = build_replica(&there, 5, 3);

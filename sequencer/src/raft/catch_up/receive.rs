@@ -2,13 +2,15 @@
 //! snapshot.
 //!
 //! Invariants: one task handles one message at a time. A segment counts as received only once it is synced and fully
-//! verified. The shard does not change until all segments are received. Anything received before a restart is requested
-//! again.
+//! verified. The shard does not change until all segments are received. A replica that is still empty keeps what it has
+//! received across a restart; any other requests it again. Received files that turn out to be unnecessary are deleted,
+//! because they may hold data that is erased later.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use logstore::id::LogIndex;
 use logstore::segment::{Identity, SegmentInfo};
 use logstore::{Arriving, Journal, Manifest};
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
@@ -27,6 +29,9 @@ use crate::{Error, Result};
 const RESPONSE_DEADLINE: Duration = Duration::from_millis(200);
 /// Pause after a failure, such as a segment that fails verification, before anything is requested again.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(5);
+
+/// Interval at which an idle receiver checks whether it holds files that are no longer needed.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 type QueuedRequest = (CatchUpRequest, oneshot::Sender<CatchUpResponse>);
 
@@ -52,15 +57,11 @@ pub(crate) fn spawn_segment_receiver(
     journal: Journal,
     raft: Raft,
 ) -> SegmentReceiverHandle {
-    let (way, mut arrives) = mpsc::channel::<QueuedRequest>(1);
-    let mut replica =
-        SegmentReceiver { core, journal, raft, offer: None, arriving: None, arrived: Vec::new(), rests: None };
-    runtime::spawn(async move {
-        while let Some((sent, answer)) = arrives.recv().await {
-            // The caller may have timed out. The leader then asks again.
-            let _ = answer.send(replica.handle_request(sent).await);
-        }
-    });
+    let (way, arrives) = mpsc::channel::<QueuedRequest>(1);
+    let resumed = (core.applied() == LogIndex(0)).then(Vec::new);
+    let replica =
+        SegmentReceiver { core, journal, raft, offer: None, arriving: None, arrived: Vec::new(), resumed, rests: None };
+    runtime::spawn(replica.run(arrives));
     SegmentReceiverHandle(way)
 }
 
@@ -73,10 +74,37 @@ struct SegmentReceiver {
     arriving: Option<Arriving>,
     /// Segments that are complete and verified but do not have their final names yet.
     arrived: Vec<SegmentInfo>,
+    /// Set while the disk may hold files that were received before a restart. Lists the segments for which such a file
+    /// was tried already, so that a corrupt one is not tried twice.
+    resumed: Option<Vec<SegmentInfo>>,
     rests: Option<Instant>,
 }
 
 impl SegmentReceiver {
+    async fn run(mut self, mut arrives: mpsc::Receiver<QueuedRequest>) {
+        let mut applied = self.core.applied();
+        loop {
+            let holds_files = self.offer.is_some() || self.resumed.is_some();
+            let next = match holds_files {
+                true => runtime::within(IDLE_CHECK_INTERVAL, arrives.recv()).await,
+                false => Some(arrives.recv().await),
+            };
+            match next {
+                // The caller may have timed out. The leader then asks again.
+                Some(Some((sent, answer))) => _ = answer.send(self.handle_request(sent).await),
+                Some(None) => return,
+                // The replica is applying log entries, so another leader still had those that it lacked.
+                None if self.core.applied() > applied => {
+                    if let Err(error) = self.discard_transfer().await {
+                        tracing::warn!(shard = self.core.shard().0, %error, "cannot delete unneeded segment files");
+                    }
+                }
+                None => {}
+            }
+            applied = self.core.applied();
+        }
+    }
+
     async fn handle_request(&mut self, sent: CatchUpRequest) -> CatchUpResponse {
         if self.core.is_stopped() || self.rests.is_some_and(|until| Instant::runtime_now() < until) {
             return CatchUpResponse::Time;
@@ -136,15 +164,30 @@ impl SegmentReceiver {
     async fn next_response(&mut self) -> Result<CatchUpResponse> {
         let Some((vote, manifest)) = self.offer.clone() else { return Ok(CatchUpResponse::Time) };
         let lacking = self.missing_segments(&manifest)?;
-        let Some(first) = lacking.first() else { return self.install(vote, manifest).await };
         if let Some(arriving) = &self.arriving
             && lacking.contains(arriving.info())
         {
             return Ok(CatchUpResponse::Piece { segment: arriving.info().identity, at: arriving.held() });
         }
-        let (disk, info) = (self.journal.disk().clone(), first.clone());
-        self.arriving = Some(self.run_blocking(move || Arriving::begin(&disk, &info)).await?);
-        Ok(CatchUpResponse::Piece { segment: first.identity, at: 0 })
+        for info in &lacking {
+            let arriving = self.open_file(info).await?;
+            if !arriving.is_whole() {
+                let at = self.arriving.insert(arriving).held();
+                return Ok(CatchUpResponse::Piece { segment: info.identity, at });
+            }
+            self.run_blocking(move || arriving.finish()).await?;
+            self.arrived.push(info.clone());
+        }
+        self.install(vote, manifest).await
+    }
+
+    /// Opens the file that receives a segment, with the bytes that were received before a restart, if any.
+    async fn open_file(&mut self, info: &SegmentInfo) -> Result<Arriving> {
+        let untried = self.resumed.as_mut().filter(|tried| !tried.contains(info));
+        let open = if untried.is_some() { Arriving::resume } else { Arriving::begin };
+        untried.into_iter().for_each(|tried| tried.push(info.clone()));
+        let (disk, info) = (self.journal.disk().clone(), info.clone());
+        self.run_blocking(move || open(&disk, &info)).await
     }
 
     /// The offered segments that are not present locally.
@@ -190,7 +233,10 @@ impl SegmentReceiver {
         let unfinished = self.arriving.take().map(|arriving| arriving.info().clone());
         let left: Vec<_> = self.arrived.drain(..).chain(unfinished).collect();
         self.offer = None;
-        let disk = self.journal.disk().clone();
+        let (disk, shard) = (self.journal.disk().clone(), self.core.shard());
+        if self.resumed.take().is_some() {
+            return self.run_blocking(move || Arriving::forget_all(&*disk, shard)).await;
+        }
         self.run_blocking(move || left.iter().try_for_each(|info| Arriving::forget(&*disk, info))).await
     }
 

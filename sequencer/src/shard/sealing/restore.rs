@@ -39,20 +39,37 @@ pub(crate) fn restore(
     store_memory_bytes: usize,
 ) -> Result<RestoredShard> {
     let sealed = SegmentSet::open(journal.disk(), shard, cache)?;
-    check_journal_continues_segments(shard, sealed.manifest(), &journal.shard_log(shard))?;
+    let log = journal.shard_log(shard);
+    check_journal_continues_segments(shard, sealed.manifest(), &log)?;
+    if log.last.is_none() && sealed.segments().is_empty() {
+        // An empty replica may have been receiving segments from its leader, and resumes that transfer.
+        log_removed_leftovers(&sealed.remove_leftovers_except_arriving()?);
+        return load_state(journal.disk(), shard, sealed, store_memory_bytes);
+    }
     load_shard(journal.disk(), shard, sealed, store_memory_bytes)
 }
 
-/// Reads the state from the segments and the state store.
+/// Removes the leftovers of a crash, and reads the state from the segments and the state store.
 pub(super) fn load_shard(
     disk: &Arc<dyn Disk>,
     shard: ShardId,
     sealed: SegmentSet,
     store_memory_bytes: usize,
 ) -> Result<RestoredShard> {
-    for path in sealed.remove_leftovers()? {
-        tracing::info!(path, "removed a file left by a crash");
-    }
+    log_removed_leftovers(&sealed.remove_leftovers()?);
+    load_state(disk, shard, sealed, store_memory_bytes)
+}
+
+fn log_removed_leftovers(paths: &[String]) {
+    paths.iter().for_each(|path| tracing::info!(path, "removed a file left by a crash"));
+}
+
+fn load_state(
+    disk: &Arc<dyn Disk>,
+    shard: ShardId,
+    sealed: SegmentSet,
+    store_memory_bytes: usize,
+) -> Result<RestoredShard> {
     let checkpoint = sealed.manifest().checkpoint().map(|sealed| {
         Checkpoint::decode(&sealed.state).ok_or_else(|| Error::Raft {
             shard,
