@@ -232,6 +232,23 @@ impl ClusterIdentity {
     /// certificate was issued to that node.
     fn authenticate_caller<T>(&self, request: &Request<T>) -> Result<NodeId, Status> {
         let from = self.check_identity_headers(request.metadata())?;
+        self.check_certificate(request, from)
+    }
+
+    /// Whether a caller that this node does not know yet proves its membership with the peer list `list`. That list
+    /// must have this node's key, which only members know. So a node can learn of its new peers even if all the nodes
+    /// that it knows have left.
+    pub(super) fn is_introduced_by<T>(&self, request: &Request<T>, list: &PeerList) -> bool {
+        let metadata = request.metadata();
+        let Ok(from) = self.check_cluster_and_target(metadata) else { return false };
+        let key_in_list = |node| list.node(node).map(|one| one.key);
+        self.check_certificate(request, from).is_ok()
+            && self.own().is_some_and(|own| key_in_list(own.node) == Some(own.key))
+            && hexadecimal_header(metadata, NODE_KEY_HEADER).is_ok_and(|key| key_in_list(from) == Some(key))
+    }
+
+    /// Returns `from` if TLS is disabled or the caller's certificate was issued to that node.
+    fn check_certificate<T>(&self, request: &Request<T>, from: NodeId) -> Result<NodeId, Status> {
         let certificates = request.peer_certs();
         let own = certificates.as_ref().and_then(|chain| chain.first());
         match own {
@@ -246,6 +263,12 @@ impl ClusterIdentity {
 
     /// Checks the identity that the caller claims in the metadata.
     fn check_identity_headers(&self, metadata: &MetadataMap) -> Result<NodeId, Status> {
+        let from = self.check_cluster_and_target(metadata)?;
+        self.check_membership(from, metadata).map(|()| from)
+    }
+
+    /// Checks that a call is meant for this node of this cluster. Returns the node that the caller claims to be.
+    fn check_cluster_and_target(&self, metadata: &MetadataMap) -> Result<NodeId, Status> {
         FormatLevelHeaders::read_and_validate(self.level.get(), metadata)?;
         let (cluster, ours) = (hexadecimal_header(metadata, CLUSTER_HEADER)?, self.peering.cluster.0);
         if cluster != ours {
@@ -259,7 +282,7 @@ impl ClusterIdentity {
         if to != self.node() {
             return Err(Status::failed_precondition(format!("this is node {}, not node {to}", self.node())));
         }
-        self.check_membership(from, metadata).map(|()| from)
+        Ok(from)
     }
 
     /// Checks that the peer list has the caller, with the caller's key.

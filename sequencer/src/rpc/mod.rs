@@ -14,7 +14,7 @@
 //! - A heartbeat or vote is never queued behind log entries.
 //! - Messages are bounded in size and in number.
 //! - Every call has a deadline, and a connection is closed if the peer stops sending or reading.
-//! - A caller that is not a node of this cluster is refused before any of its payload is read.
+//! - A caller that is not a node of this cluster can only ask to join, or prove with a peer list that it has joined.
 //! - A Raft message names its target replica. A node that runs another replica of the shard, or none, refuses it.
 //! - With TLS, each end verifies the other's node id from its certificate ([`tls`]).
 

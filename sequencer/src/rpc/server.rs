@@ -1,6 +1,6 @@
 //! The RPC server: handles other nodes' requests to this node's replicas.
 //!
-//! Invariants: apart from join requests, nothing is accepted from a caller that is not a node of this cluster. A
+//! Invariants: apart from join requests and newer peer lists, nothing is accepted from a caller that is not a node of this cluster. A
 //! message that does not decode ends its stream or gets an error, and has no effect.
 
 use std::convert::Infallible;
@@ -195,7 +195,7 @@ impl Service<http::Request<Body>> for PeerService {
                 }
                 JOIN_PATH => grpc.unary(JoinHandler(called), request).await,
                 ADMISSION_PATH => grpc.unary(AdmissionHandler(called), request).await,
-                STATUS_PATH => grpc.unary(UnaryHandler(called, PeerService::handle_status), request).await,
+                STATUS_PATH => grpc.unary(StatusHandler(called), request).await,
                 REPLICA_QUERY_PATH => {
                     grpc.unary(UnaryHandler(called, PeerService::handle_replica_query), request).await
                 }
@@ -265,6 +265,27 @@ impl UnaryService<Bytes> for AdmissionHandler {
     fn call(&mut self, request: Request<Bytes>) -> Self::Future {
         let (us, handlers) = (self.0.us.clone(), self.0.questions.clone());
         async move { handle_admission(&us, &handlers, request).await.map(Response::new) }.boxed()
+    }
+}
+
+/// Handles status exchanges. The caller may be a new node that introduces itself with a newer peer list.
+struct StatusHandler(PeerService);
+
+impl UnaryService<Bytes> for StatusHandler {
+    type Response = Bytes;
+    type Future = BoxFuture<'static, Result<Response<Bytes>, Status>>;
+
+    fn call(&mut self, request: Request<Bytes>) -> Self::Future {
+        let called = self.0.clone();
+        async move {
+            let list = decode_peer_list(request.get_ref()).ok();
+            if let Some(list) = list.filter(|list| called.us.is_introduced_by(&request, list)) {
+                called.us.peers().adopt(list).await;
+            }
+            let answered = UnaryHandler(called, PeerService::handle_status).call(request);
+            answered.await
+        }
+        .boxed()
     }
 }
 

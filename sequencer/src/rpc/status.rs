@@ -2,7 +2,7 @@
 //! whether they avoid leadership.
 //!
 //! Invariant: both sides of an exchange end up with the newer of their two peer lists. So a node that was away learns of
-//! new nodes from any node that it still knows, without the meta shard.
+//! new nodes from any node that it still knows, or from the new nodes themselves, without the meta shard.
 
 use std::sync::Arc;
 use std::time::Duration;

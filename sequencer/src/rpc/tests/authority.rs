@@ -20,8 +20,13 @@ impl Authority {
 
     /// Returns the CA certificate, a certificate for `name`, and that certificate's key.
     pub fn issue(&self, name: &str) -> [String; 3] {
+        self.issue_for(&[name])
+    }
+
+    /// Like `issue`, for a certificate with several names.
+    pub fn issue_for(&self, names: &[&str]) -> [String; 3] {
         let key = KeyPair::generate().unwrap();
-        let params = CertificateParams::new([name.to_string()]).unwrap();
+        let params = CertificateParams::new(names.iter().map(ToString::to_string).collect::<Vec<_>>()).unwrap();
         let cert = params.signed_by(&key, &self.issuer).unwrap().pem();
         [self.cert.clone(), cert, key.serialize_pem()]
     }

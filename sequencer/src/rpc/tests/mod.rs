@@ -15,6 +15,7 @@ use crate::rpc::Replicas;
 use crate::{Level, SystemClock};
 
 mod authority;
+mod changing_peers;
 
 use authority::Authority;
 

@@ -5,6 +5,7 @@ mod catch_up;
 mod clock_skew;
 mod effects;
 mod mixed_faults;
+mod replica_changes;
 mod shutdown;
 mod single_voter;
 mod snapshots;
