@@ -7,12 +7,14 @@
 #![allow(clippy::unwrap_used)]
 
 mod abuse;
+mod audit;
 mod backend_api;
 mod bad_input;
 mod bot;
 mod client;
 mod contact;
 mod end_to_end;
+mod explain;
 mod external_login;
 mod http;
 mod ipconf;
