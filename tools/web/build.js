@@ -1,4 +1,4 @@
-// Builds dist/, or the directory named by the first argument.
+// Builds the web client into dist/ and the admin page into dist-admin/. An argument names another parent directory.
 //
 // The output depends only on the sources and the lock file. It has no times or paths, so that CI can rebuild it and
 // compare it with the committed files.
@@ -10,7 +10,7 @@ import { join, resolve } from "node:path";
 import process from "node:process";
 
 const root = import.meta.dirname;
-const outdir = resolve(process.argv[2] ?? join(root, "dist"));
+const outdir = resolve(process.argv[2] ?? root, "dist");
 const options = {
   absWorkingDir: root,
   outdir,
@@ -22,15 +22,24 @@ const options = {
   logLevel: "warning",
 };
 
-const script = await build({ ...options, entryPoints: { app: "src/main.tsx" }, format: "esm", metafile: true });
-await appendFile(join(outdir, "app.js"), await listLicences(Object.keys(script.metafile.inputs)));
-await build({ ...options, entryPoints: { app: "src/styles/index.css" } });
-for (const name of ["index.html", "icon.svg"]) await copyFile(join(root, "src", name), join(outdir, name));
+await buildPage("src", "src/styles/index.css", outdir);
+await buildPage("src/admin", "src/admin/admin.css", `${outdir}-admin`);
 
 const hash = createHash("sha256");
 for (const name of ["index.html", "app.js", "app.css", "icon.svg"]) hash.update(await readFile(join(outdir, name)));
 const define = { BUILD_HASH: JSON.stringify(hash.digest("hex").slice(0, 16)) };
 await build({ ...options, entryPoints: { sw: "src/worker/sw.ts" }, define });
+
+/** Builds the page whose `main.tsx` and `index.html` are in the directory `sources`. */
+async function buildPage(sources, styles, outdir) {
+  const entryPoints = { app: `${sources}/main.tsx` };
+  const script = await build({ ...options, outdir, entryPoints, format: "esm", metafile: true });
+  const { inputs } = Object.values(script.metafile.outputs)[0];
+  await appendFile(join(outdir, "app.js"), await listLicences(Object.keys(inputs)));
+  await build({ ...options, outdir, entryPoints: { app: styles } });
+  await copyFile(join(root, sources, "index.html"), join(outdir, "index.html"));
+  await copyFile(join(root, "src/icon.svg"), join(outdir, "icon.svg"));
+}
 
 /** Returns a comment with the licence of each package that one of these source files belongs to. */
 async function listLicences(sources) {

@@ -4,7 +4,7 @@ import typescript from "typescript-eslint";
 
 const parsesHtml = /^(innerHTML|outerHTML|insertAdjacentHTML|dangerouslySetInnerHTML)$/;
 
-export default defineConfig({ ignores: ["dist", "test-results"] }, js.configs.recommended, {
+export default defineConfig({ ignores: ["dist", "dist-admin", "test-results"] }, js.configs.recommended, {
   files: ["**/*.{ts,tsx}"],
   extends: typescript.configs.recommendedTypeChecked,
   languageOptions: { parserOptions: { projectService: true } },

@@ -27,7 +27,9 @@ async fn each_member_is_explained_by_what_happened_to_them() {
         let tokens = register(&node, name).await;
         users.push((admin.with_bearer(&tokens.access_token), tokens.user.to_string()));
     }
-    let [sender, reader, muter, blocker, leaver, joiner, hider, silent, sleeper, stranger] = &users[..] else { unreachable!() };
+    let [sender, reader, muter, blocker, leaver, joiner, hider, silent, sleeper, stranger] = &users[..] else {
+        unreachable!()
+    };
     let members = [reader, muter, blocker, leaver, hider, silent, sleeper].map(|(_, id)| id);
     let group = sender.0.ok("group.create", json!({"name": "tea", "members": members})).await["conversation"].clone();
     leaver.0.ok("group.leave", json!({"conversation": group})).await;
@@ -95,7 +97,10 @@ async fn each_way_to_remove_a_message_is_told_apart() {
     };
     tokio::time::timeout(WAIT_TIMEOUT, expiry).await.unwrap();
     admin.ok("admin.erase_user", json!({"name": "ann"})).await;
-    assert_eq!([state(&recalled).await, state(&erased).await, state(&expired).await], ["recalled", "erased", "expired"]);
+    assert_eq!(
+        [state(&recalled).await, state(&erased).await, state(&expired).await],
+        ["recalled", "erased", "expired"]
+    );
     admin.ok("admin.trim", json!({"conversation": group, "before_seq": erased})).await;
     assert_eq!(state(&recalled).await, "trimmed");
     node.drain().await;

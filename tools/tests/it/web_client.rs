@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use crate::support::test_node::{TestNode, unconfigured};
+use crate::support::three_nodes::free_addresses;
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; \
     media-src 'self' blob:; connect-src 'self'; worker-src 'self'; base-uri 'none'; form-action 'none'; \
@@ -35,6 +36,25 @@ fn every_built_file_is_served_with_its_type_and_the_security_headers() {
     assert_eq!(get(&node.http, "/?from=link").body, get(&node.http, "/index.html").body);
     assert_eq!(get(&node.http, "/missing.js").status, 404);
     assert_eq!(request(&node.http, "POST /", "", "").status, 405);
+}
+
+#[test]
+fn the_admin_page_is_served_only_by_the_admin_listener_if_there_is_one() {
+    let [admin] = free_addresses();
+    let node = start_with_setting(&format!("admin_listen={admin}"));
+    let dist = Path::new(env!("CARGO_MANIFEST_DIR")).join("web/dist-admin");
+    for entry in std::fs::read_dir(&dist).unwrap() {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        let path = format!("/admin/{name}");
+        let response = get(&admin, &path);
+        assert!(response.body == std::fs::read_to_string(dist.join(&name)).unwrap(), "{name} differs");
+        let policy = &response.headers["content-security-policy"];
+        assert!(
+            policy.starts_with("default-src 'none'; script-src 'self';") && policy.ends_with("trusted-types 'none'")
+        );
+        assert_eq!(get(&node.http, &path).status, 404);
+    }
+    assert_eq!([get(&admin, "/admin").status, get(&node.http, "/admin").status], [200, 404]);
 }
 
 #[test]

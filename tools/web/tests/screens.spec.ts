@@ -2,10 +2,9 @@
 //
 // With `SCREENSHOTS=DIRECTORY`, it also saves a picture of each.
 
-import type { Page } from "@playwright/test";
 import axe from "axe-core";
-import { join } from "node:path";
 import { expect, PHONE, test } from "./support/fixtures.ts";
+import { checkScreen } from "./support/screen.ts";
 import type { Server } from "./support/server.ts";
 
 const SIZES = { desktop: {}, phone: PHONE };
@@ -86,27 +85,6 @@ for (const [size, options] of Object.entries(SIZES)) {
     await expect(page.getByRole("option")).toHaveCount(2);
     await check("offline-composer");
   });
-}
-
-async function checkScreen(page: Page, name: string): Promise<void> {
-  for (const colorScheme of ["dark", "light"] as const) {
-    await page.emulateMedia({ colorScheme });
-    if (process.env.SCREENSHOTS)
-      await page.screenshot({ path: join(process.env.SCREENSHOTS, `${name}-${colorScheme}.png`) });
-    // The themes differ only in their colours.
-    const options: axe.RunOptions = colorScheme === "dark" ? { runOnly: ["color-contrast"] } : {};
-    const violations = await page.evaluate(async (options) => {
-      const results = await (window as unknown as { axe: typeof axe }).axe.run({
-        ...options,
-        resultTypes: ["violations"],
-      });
-      return results.violations.flatMap(({ id, nodes }) =>
-        nodes.map((node) => `${id}: ${node.html} ${node.failureSummary}`),
-      );
-    }, options);
-    expect.soft(violations, `${name}, ${colorScheme}`).toEqual([]);
-  }
-  expect.soft(await page.evaluate(() => document.documentElement.scrollWidth), name).toBe(page.viewportSize()!.width);
 }
 
 async function prepareChats(server: Server) {

@@ -54,8 +54,12 @@ export class Server {
 
   /** Creates a service key, to act as an application's backend. */
   createBackend(scopes: string): Api {
-    const command = ["service-key", "create", "test", "--scope", scopes, "--data-dir", this.directory];
-    return new Api(this.url, execFileSync(BINARY, command, { encoding: "utf8", stdio: "pipe" }).trim());
+    return new Api(this.url, this.runAsAdmin("service-key", "create", "test", "--scope", scopes));
+  }
+
+  /** Runs a `skein` command with the admin key, and returns its output. */
+  runAsAdmin(...command: string[]): string {
+    return execFileSync(BINARY, [...command, "--data-dir", this.directory], { encoding: "utf8", stdio: "pipe" }).trim();
   }
 
   /** Signs in to a demo account over the HTTP API, to prepare or check what the browser does. */

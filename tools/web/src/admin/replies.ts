@@ -1,0 +1,134 @@
+// The replies that the admin page reads, in the JSON mapping of `client.proto`. Ids are strings, and "0" means none.
+
+export interface Replies {
+  "account.disable": unknown;
+  "admin.end_sessions": unknown;
+  "admin.explain_message": Explanation;
+  "admin.find_users": { users: { user: string; name: string }[] };
+  "admin.inspect_user": UserDetails;
+  "admin.list_audit": { entries: AuditEntry[]; next_before: number; needs_upgrade: boolean; stale: boolean };
+  "admin.list_groups": { groups: Group[]; next_conversation: string };
+  "admin.list_members": { members: Member[]; next_after: string };
+  "admin.list_users": { users: Account[]; next_after: string };
+  "admin.look_at_cluster": ClusterReport;
+  "service_key.list": { keys: ServiceKey[] };
+  "service_key.revoke": unknown;
+  "webhook.list": { webhooks: Webhook[] };
+}
+
+export interface ClusterReport {
+  nodes: NodeReport[];
+  gateways: { address: string; version: string; node: number; connections: number; messages_per_second: number }[];
+}
+
+export interface NodeReport {
+  node: number;
+  address: string;
+  unreachable: string;
+  zone: string;
+  roles: string[];
+  version: string;
+  level: number;
+  disk_free_bytes: number;
+  connections: number;
+  shards: Replica[];
+}
+
+export interface Replica {
+  shard: number;
+  leading: boolean;
+  term: number;
+  applied_index: number;
+  unsealed_records: number;
+  conversations: number;
+  troubles: string[];
+}
+
+export interface Account {
+  user: string;
+  name: string;
+  nickname: string;
+  created_ms: number;
+  disabled: boolean;
+  bot_of: string;
+}
+
+export interface UserDetails {
+  account: Account;
+  sessions: { session: string; expires_ms: number }[];
+  devices: {
+    devices: { name: string; client: string; since_ms: number; background: boolean }[];
+    woken: { name: string; provider: string; since_ms: number }[];
+  };
+}
+
+export interface Group {
+  conversation: string;
+  name: string;
+  owner: string;
+  member_count: number;
+  head_seq: number;
+  active_ms: number;
+  dissolved: boolean;
+}
+
+export interface Member {
+  user: string;
+  role: number;
+  join_seq: number;
+  nickname: string;
+}
+
+export interface Webhook {
+  name: string;
+  url: string;
+  messages: boolean;
+  groups: boolean;
+  presence: boolean;
+  positions: string[];
+  disabled: boolean;
+}
+
+export interface ServiceKey {
+  name: string;
+  scopes: string[];
+  created_ms: number;
+}
+
+export interface AuditEntry {
+  number: number;
+  time_ms: number;
+  actor: string;
+  operation: string;
+  details: { name: string; value: string }[];
+  outcome: string;
+  node: number;
+}
+
+export interface Explanation {
+  conversation: string;
+  seq_id: number;
+  head_seq: number;
+  state: string;
+  sender: string;
+  sender_name: string;
+  time_ms: number;
+  expires_ms: number;
+  shard: number;
+  log_index: number;
+  segment: string;
+  replicas: { node: number; leading: boolean; has_message: boolean; unreachable: string }[];
+  recipients: Recipient[];
+  next_after: string;
+  stale: boolean;
+}
+
+export interface Recipient {
+  user: string;
+  name: string;
+  may_see: boolean;
+  delivered: boolean;
+  read: boolean;
+  pushed: boolean;
+  findings: { code: string; text: string }[];
+}

@@ -1,0 +1,126 @@
+// Nodes, standalone gateways and shards.
+
+import { formatSize } from "../../i18n/format.ts";
+import { call } from "../api.ts";
+import { formatCount } from "../format.ts";
+import { Status, Table } from "../parts.tsx";
+import { useQuery } from "../query.tsx";
+import type { ClusterReport, NodeReport, Replica } from "../replies.ts";
+
+const REFRESH_MS = 2_000;
+
+/** A shard, with the replicas that answered. */
+interface Shard {
+  number: number;
+  replicas: (Replica & { node: number })[];
+  leader?: Replica & { node: number };
+}
+
+export function ClusterScreen() {
+  const { data, status } = useQuery(() => call("admin.look_at_cluster"), REFRESH_MS);
+  return (
+    <>
+      {status}
+      {data && <Nodes nodes={data.nodes} />}
+      {data && data.gateways.length > 0 && <Gateways gateways={data.gateways} />}
+      {data && <Shards shards={collectShards(data.nodes)} />}
+    </>
+  );
+}
+
+function Nodes({ nodes }: { nodes: NodeReport[] }) {
+  const ifReachable = (read: (node: NodeReport) => string) => (node: NodeReport) =>
+    node.unreachable ? "–" : read(node);
+  return (
+    <Table
+      title="Nodes"
+      rows={nodes}
+      columns={{
+        Node: (node) => node.node,
+        Status: (node) => <NodeStatus node={node} />,
+        Address: (node) => node.address || "–",
+        Zone: (node) => node.zone || "–",
+        Roles: (node) => node.roles.join(", "),
+        Version: (node) => node.version,
+        Level: ifReachable((node) => `${node.level}`),
+        Leads: ifReachable(({ shards }) => `${shards.filter((shard) => shard.leading).length} of ${shards.length}`),
+        Connections: ifReachable((node) => formatCount(node.connections)),
+        "Free disk": (node) => (node.disk_free_bytes ? formatSize(node.disk_free_bytes) : "–"),
+      }}
+    />
+  );
+}
+
+function NodeStatus({ node }: { node: NodeReport }) {
+  if (!node.unreachable) return <Status tone="good">up</Status>;
+  return (
+    <>
+      <Status tone="bad">unreachable</Status>
+      <p class="muted prose">{node.unreachable}</p>
+    </>
+  );
+}
+
+function Gateways({ gateways }: Pick<ClusterReport, "gateways">) {
+  return (
+    <Table
+      title="Standalone gateways"
+      rows={gateways}
+      columns={{
+        Address: (gateway) => gateway.address,
+        Version: (gateway) => gateway.version,
+        "Core node": (gateway) => gateway.node,
+        Connections: (gateway) => formatCount(gateway.connections),
+        "Messages per second": (gateway) => formatCount(gateway.messages_per_second),
+      }}
+    />
+  );
+}
+
+function Shards({ shards }: { shards: Shard[] }) {
+  const ofLeader = (read: (leader: Replica) => number) => (shard: Shard) =>
+    shard.leader ? formatCount(read(shard.leader)) : "–";
+  return (
+    <Table
+      title="Shards"
+      rows={shards}
+      columns={{
+        Shard: (shard) => shard.number,
+        Status: (shard) => <ShardStatus shard={shard} />,
+        Leader: ({ leader }) => (leader ? `node ${leader.node}` : "–"),
+        Replicas: (shard) => shard.replicas.length,
+        Term: ofLeader((leader) => leader.term),
+        "Applied entries": ofLeader((leader) => leader.applied_index),
+        "Largest lag": ({ replicas }) => {
+          const applied = replicas.map((replica) => replica.applied_index);
+          return formatCount(Math.max(...applied) - Math.min(...applied));
+        },
+        Conversations: ofLeader((leader) => leader.conversations),
+        "Unsealed records": ofLeader((leader) => leader.unsealed_records),
+      }}
+    />
+  );
+}
+
+function ShardStatus({ shard }: { shard: Shard }) {
+  const troubles = shard.replicas.flatMap(({ node, troubles }) => troubles.map((text) => `node ${node}: ${text}`));
+  return (
+    <>
+      {!shard.leader && <Status tone="bad">no leader</Status>}
+      {shard.leader && (troubles.length ? <Status tone="warning">degraded</Status> : <Status tone="good">ok</Status>)}
+      {troubles.map((text) => (
+        <p class="muted prose">{text}</p>
+      ))}
+    </>
+  );
+}
+
+function collectShards(nodes: NodeReport[]): Shard[] {
+  const all = nodes.flatMap(({ node, shards }) => shards.map((replica) => ({ ...replica, node })));
+  const numbers = [...new Set(all.map((replica) => replica.shard))].sort((a, b) => a - b);
+  return numbers.map((number) => {
+    // A deposed leader may not know it yet, so the highest term decides.
+    const replicas = all.filter((replica) => replica.shard === number).sort((a, b) => b.term - a.term);
+    return { number, replicas, leader: replicas.find((replica) => replica.leading) };
+  });
+}
