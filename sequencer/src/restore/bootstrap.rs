@@ -176,7 +176,7 @@ pub fn with_only_voter(manifest: &Manifest, node: NodeId) -> Result<Manifest> {
     Ok(manifest.with_checkpoint_state(Bytes::from(Checkpoint { sealed, membership }.encode()))?)
 }
 
-fn wait_until_durable(start: impl FnOnce(Completion)) -> Result<()> {
+pub(super) fn wait_until_durable(start: impl FnOnce(Completion)) -> Result<()> {
     let (done, wait) = mpsc::channel();
     start(Box::new(move |result| drop(done.send(result))));
     let ended = || std::io::Error::other("the journal's writer has stopped");

@@ -53,6 +53,15 @@ pub fn noted(segment: &Arc<Segment>) -> Result<Erased> {
     Ok(erased)
 }
 
+/// Returns each user's latest erasure that a shard's segments record. Reads files.
+pub(super) fn recorded_in(set: &SegmentSet) -> Result<Erased> {
+    let mut recorded = Erased::new();
+    for segment in set.segments() {
+        recorded.extend(noted(segment)?);
+    }
+    Ok(recorded)
+}
+
 /// Returns the index of the last log entry whose timestamp is at or before `time`. Only entries that left data in
 /// segment files are considered. Reads from disk.
 pub fn last_entry_at(set: &SegmentSet, time: TimeMs) -> Result<LogIndex> {
@@ -96,10 +105,7 @@ pub fn rewrite(disk: &Arc<dyn Disk>, set: &SegmentSet, erased: &Erased) -> Resul
 /// Returns the user erasures in `erased` that were requested after these segments were written, and so are not recorded
 /// in them. An erasure that the segments do record is either finished or resumes when a node starts.
 fn missing_erasures(set: &SegmentSet, erased: &Erased) -> Result<Erased> {
-    let mut known = Erased::new();
-    for segment in set.segments() {
-        known.extend(noted(segment)?);
-    }
+    let known = recorded_in(set)?;
     let is_missing = |(user, one): &(&UserId, &ErasedRow)| known.get(*user).is_none_or(|known| known.asked < one.asked);
     Ok(erased.iter().filter(is_missing).map(|(user, one)| (*user, *one)).collect())
 }

@@ -15,7 +15,7 @@ use crate::state::{Key, OwnRow};
 use crate::store::Row;
 
 /// The directory that holds one subdirectory per shard.
-const SEGMENTS_DIR: &str = "segments";
+pub(super) const SEGMENTS_DIR: &str = "segments";
 
 /// The history id in the newest segment of the first shard that has a segment. `None` if no shard has written one.
 /// Usually reads one segment.
@@ -38,7 +38,7 @@ fn read_all_shard_metadata(disk: &Arc<dyn Disk>) -> impl Iterator<Item = OwnRow>
     shards.into_iter().filter_map(|name| read_newest_shard_metadata(disk, ShardId(name.parse().ok()?)))
 }
 
-fn read_newest_shard_metadata(disk: &Arc<dyn Disk>, shard: ShardId) -> Option<OwnRow> {
+pub(super) fn read_newest_shard_metadata(disk: &Arc<dyn Disk>, shard: ShardId) -> Option<OwnRow> {
     let manifest = Manifest::load(&**disk, shard).ok()??;
     let newest = SegmentSet::open_listed(disk, manifest.segments().last()?, &Arc::new(BlockCache::new(0))).ok()?;
     read_shard_metadata(&newest)

@@ -7,6 +7,8 @@
 //! | [`point_in_time`] | Replays a backup's log up to a target time |
 //! | [`erasure`] | Repeats later erasures on restored segments |
 //! | [`causality`] | Checks that the restored shards' outboxes and inboxes match, and repairs them if not |
+//! | [`new_history`] | Makes one node the only voter of restored shards, under a new history id |
+//! | [`survivor`] | Recovers from a lost majority, using the replicas of one node |
 //!
 //! All of these operations block on file I/O, so none may run on an async worker.
 
@@ -14,4 +16,6 @@ pub mod bootstrap;
 pub mod causality;
 pub mod erasure;
 pub(crate) mod inspect;
+pub mod new_history;
 pub mod point_in_time;
+pub mod survivor;

@@ -85,6 +85,11 @@ impl ShardState {
         Ok(Outcome::Done)
     }
 
+    /// Overwrites a file's row without a log entry. Use it only during a restore, before any node runs the shard.
+    pub(crate) fn overwrite_media(&mut self, media: MediaId, row: MediaRow) {
+        self.media.insert(media, row);
+    }
+
     fn create_media(&mut self, media: MediaId, row: MediaRow, terms: UploadTerms) -> Result<Outcome, Refusal> {
         self.account(row.owner)?;
         if let Some(known) = self.media.get(&media) {

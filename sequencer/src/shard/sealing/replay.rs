@@ -41,24 +41,49 @@ pub(crate) struct ReplayedShard {
 }
 
 impl ReplayedShard {
-    /// Opens the shard with the state that its segment files hold.
+    /// Opens the shard with the state that its segment files hold. A shard without segments is empty.
     pub(crate) fn open(disk: &Arc<dyn Disk>, shard: ShardId) -> Result<ReplayedShard> {
         let set = SegmentSet::open(disk, shard, &Arc::new(BlockCache::new(BLOCK_CACHE_BYTES)))?;
         let restored = restore::load_shard(disk, shard, set, 0)?;
-        let nothing = || Error::Rows { shard, what: "the shard has no segments".into() };
-        let checkpoint = restored.checkpoint.clone().ok_or_else(nothing)?;
+        let (last, membership) = match restored.checkpoint.clone() {
+            Some(checkpoint) => (log_id_from_raft(&checkpoint.sealed), checkpoint.membership),
+            None => (LogId::default(), Membership::default()),
+        };
         let options = CoreOptions { row_cache_bytes: ROW_CACHE_BYTES, tail_bytes: TAIL_BYTES, seal_bytes: u64::MAX };
         let core =
             ShardCore::from_segments(restored.state, restored.sealed, restored.rows, restored.checkpoint, options);
-        let last = log_id_from_raft(&checkpoint.sealed);
         let entries = GenerationEntries::empty_starting_after_index(shard, last.index);
         let (disk, core) = (disk.clone(), Arc::new(core));
-        Ok(ReplayedShard { disk, core, entries, membership: checkpoint.membership, last })
+        Ok(ReplayedShard { disk, core, entries, membership, last })
     }
 
     /// Calls `read_state` with the part of the shard's state that is always in memory.
     pub(crate) fn read_state<T>(&self, look: impl FnOnce(&ShardState) -> T) -> T {
         look(&self.core.read().0)
+    }
+
+    /// The id of the last applied entry.
+    pub(crate) fn last(&self) -> LogId {
+        self.last
+    }
+
+    /// The Raft membership in force at the last applied entry.
+    pub(crate) fn membership(&self) -> &Membership {
+        &self.membership
+    }
+
+    /// Applies a command as a new entry that does not advance log time.
+    pub(crate) fn execute(&mut self, command: &Command) -> Result<()> {
+        let mut batch = BatchBuilder::new();
+        batch.add(command);
+        let payload = batch.finish(self.read_state(ShardState::time));
+        let id = LogId { index: self.last.index.next(), ..self.last };
+        self.apply(&Entry { id, kind: EntryKind::Normal, payload })
+    }
+
+    /// Changes the state without a command. The change reaches a segment only if an entry is applied after it.
+    pub(crate) fn change_state(&mut self, change: impl FnOnce(&mut ShardState)) {
+        self.core.with_state(change);
     }
 
     /// Applies the next entry.
@@ -86,7 +111,7 @@ impl ReplayedShard {
     /// Overwrites the shard's inboxes, which track the messages (effects) it has applied from other shards. The change
     /// is attributed to an empty log entry. The next `Seal` command writes the inboxes to a segment.
     pub(crate) fn reset_inboxes(&mut self, inboxes: &[(ShardId, InboxRow)]) -> Result<()> {
-        self.core.with_state(|state| inboxes.iter().for_each(|(from, row)| state.overwrite_effect_inbox(*from, *row)));
+        self.change_state(|state| inboxes.iter().for_each(|(from, row)| state.overwrite_effect_inbox(*from, *row)));
         let id = LogId { index: self.last.index.next(), ..self.last };
         self.apply(&Entry { id, kind: EntryKind::Blank, payload: Bytes::new() })
     }
@@ -95,11 +120,7 @@ impl ReplayedShard {
     /// Returns the last entry's id.
     pub(crate) fn seal(mut self) -> Result<LogId> {
         if self.entries.after() < self.last.index {
-            let mut seal = BatchBuilder::new();
-            seal.add(&Command::Seal);
-            let payload = seal.finish(self.read_state(ShardState::time));
-            let id = LogId { index: self.last.index.next(), ..self.last };
-            self.apply(&Entry { id, kind: EntryKind::Normal, payload })?;
+            self.execute(&Command::Seal)?;
         }
         if self.entries.after() == self.last.index {
             Ok(self.last)

@@ -1,0 +1,144 @@
+//! Starts a new history (timeline of the data) on shards that are completely in segment files, with one node as their
+//! only voter. This is the last step of a restore, and of a recovery from a lost majority.
+//!
+//! ```text
+//! only voter --> inboxes repaired --> per shard: media adopted, node metadata removed, BeginHistory, Seal
+//! ```
+//!
+//! Invariants:
+//!
+//! - Afterwards the shards refer to no other node, so a new cluster may use the old node ids for other machines.
+//! - Every inbox agrees with its sender's outbox before any node can deliver an effect (a message between shards).
+//! - All changes are in segments, and the new log starts after them. Other replicas copy those segments, so they never
+//!   have to repeat a change that was made without a log entry.
+//! - An interrupted call can be repeated with the same arguments.
+
+use std::sync::Arc;
+
+use logstore::SegmentSet;
+use logstore::id::{HistoryId, MediaId, NodeId, SegmentOrdinal, ShardId};
+use logstore::io::Disk;
+use logstore::segment::BlockCache;
+
+use super::bootstrap::{Planted, with_only_voter};
+use super::causality::{self, Mismatch};
+use super::inspect::read_newest_shard_metadata;
+use crate::shard::ReplayedShard;
+use crate::state::{Key, OwnRow, StateSource};
+use crate::store::{Row, SealedRows};
+use crate::{Command, Error, Result};
+
+/// The name prefixes of the cluster metadata items in which nodes and gateways describe themselves.
+const PROCESS_METADATA_PREFIXES: [&str; 3] = ["node/", "core/", "gateway/"];
+/// The node id that marks a media file in a store that all nodes share.
+const SHARED_MEDIA_STORE: NodeId = NodeId(0);
+/// The number of media rows read per scan.
+const ROWS_PER_SCAN: usize = 4096;
+/// The number of changed media rows at which they are written to a segment, to bound memory use.
+const CHANGED_ROWS_MAX: usize = 100_000;
+const BLOCK_CACHE_BYTES: u64 = 8 << 20;
+
+/// The shards of a new history.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct NewHistory {
+    /// The last entry of each shard, after which the new journal starts.
+    pub planted: Vec<Planted>,
+    /// The inboxes that disagreed with their senders' outboxes, and were repaired.
+    pub mismatches: Vec<Mismatch>,
+}
+
+/// Moves `shards` to the new history `history`, with `node` as their only voter and as the holder of all media files
+/// that were stored on a node. No node may be running on `disk`. Its state stores are no longer used afterwards.
+pub fn begin(disk: &Arc<dyn Disk>, shards: &[ShardId], history: HistoryId, node: NodeId) -> Result<NewHistory> {
+    for shard in shards {
+        let manifest = open_segments(disk, *shard)?.manifest().absorbed(SegmentOrdinal(0))?;
+        with_only_voter(&manifest, node)?.store(&**disk)?;
+    }
+    let metadata = shards.iter().map(|shard| shard_metadata(disk, *shard)).collect::<Result<Vec<_>>>()?;
+    let (incarnation, mismatches) = match metadata.iter().find(|own| own.history == Some(history)) {
+        // An interrupted call has repaired the inboxes. They cannot be compared again while incarnations differ.
+        Some(switched) => (switched.incarnation, Vec::new()),
+        None => (metadata.iter().map(|own| own.incarnation).max().unwrap_or(0) + 1, repair_inboxes(disk, shards)?),
+    };
+    let switch = |shard: &ShardId| switch_shard(disk, *shard, (history, incarnation), node);
+    Ok(NewHistory { planted: shards.iter().map(switch).collect::<Result<_>>()?, mismatches })
+}
+
+/// Whether any of the shards already belongs to `history`.
+pub(super) fn has_begun(disk: &Arc<dyn Disk>, shards: &[ShardId], history: HistoryId) -> bool {
+    shards.iter().filter_map(|shard| read_newest_shard_metadata(disk, *shard)).any(|own| own.history == Some(history))
+}
+
+pub(super) fn open_segments(disk: &Arc<dyn Disk>, shard: ShardId) -> Result<Arc<SegmentSet>> {
+    Ok(Arc::new(SegmentSet::open(disk, shard, &Arc::new(BlockCache::new(BLOCK_CACHE_BYTES)))?))
+}
+
+pub(super) fn open_all_segments(disk: &Arc<dyn Disk>, shards: &[ShardId]) -> Result<Vec<Arc<SegmentSet>>> {
+    shards.iter().map(|shard| open_segments(disk, *shard)).collect()
+}
+
+fn shard_metadata(disk: &Arc<dyn Disk>, shard: ShardId) -> Result<OwnRow> {
+    let unreadable = || Error::Rows { shard, what: "cannot read the shard's metadata from its newest segment".into() };
+    read_newest_shard_metadata(disk, shard).ok_or_else(unreadable)
+}
+
+fn repair_inboxes(disk: &Arc<dyn Disk>, shards: &[ShardId]) -> Result<Vec<Mismatch>> {
+    let mismatches = causality::check(&open_all_segments(disk, shards)?)?;
+    causality::repair(disk, &mismatches)?;
+    Ok(mismatches)
+}
+
+fn switch_shard(
+    disk: &Arc<dyn Disk>,
+    shard: ShardId,
+    (history, incarnation): (HistoryId, u64),
+    node: NodeId,
+) -> Result<Planted> {
+    let mut replica = ReplayedShard::open(disk, shard)?;
+    if replica.read_state(|state| state.history()) != Some(history) {
+        adopt_media(&mut replica, open_segments(disk, shard)?, node)?;
+        remove_process_metadata(&mut replica)?;
+        replica.execute(&Command::BeginHistory { history, incarnation })?;
+    }
+    if replica.read_state(|state| state.history()) != Some(history) {
+        return Err(Error::Rows { shard, what: "the shard refused the command that starts a new history".into() });
+    }
+    Ok(Planted { shard, sealed: replica.seal()? })
+}
+
+/// Records `node` as the holder of every media file that another node held.
+fn adopt_media(replica: &mut ReplayedShard, segments: Arc<SegmentSet>, node: NodeId) -> Result<()> {
+    let (shard, rows) = (segments.manifest().shard(), SealedRows::new(segments, 0));
+    let first_key = Key::Media(MediaId(0)).encode();
+    let (mut after, mut changed) = (None, 0);
+    loop {
+        let page = rows.scan(&first_key[..1], after.as_deref(), ROWS_PER_SCAN);
+        let page = page.map_err(|source| Error::SealedState { shard, source })?;
+        for found in page.rows {
+            if let (Key::Media(media), Row::Media(mut row)) = found
+                && ![SHARED_MEDIA_STORE, node].contains(&row.place)
+            {
+                row.place = node;
+                replica.change_state(|state| state.overwrite_media(media, row));
+                changed += 1;
+            }
+        }
+        if changed >= CHANGED_ROWS_MAX {
+            replica.execute(&Command::Seal)?;
+            changed = 0;
+        }
+        after = page.next_after;
+        if after.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+/// Removes what the former nodes and gateways published about themselves, such as their addresses.
+fn remove_process_metadata(replica: &mut ReplayedShard) -> Result<()> {
+    let metadata = replica.read_state(|state| state.facts().clone());
+    let describes_process = |name: &&str| PROCESS_METADATA_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+    let mut names = metadata.iter().map(|(name, _)| name).filter(describes_process);
+    names.try_for_each(|name| replica.execute(&Command::Tell { name: name.to_owned(), value: None }))
+}

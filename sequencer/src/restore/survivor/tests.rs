@@ -1,0 +1,119 @@
+//! Recoveries of a node whose two shards' logs end at different moments, in the middle of a membership change.
+
+use logstore::id::Term;
+use logstore::io::faulty::{FaultyDisk, Survives};
+use logstore::{Entry, EntryKind};
+use openraft::BasicNode;
+
+use super::*;
+use crate::raft::membership::encode_membership;
+use crate::raft::types::RaftMembership;
+use crate::restore::bootstrap::{self, NewShards, wait_until_durable};
+use crate::{Batch, Command, Effect};
+
+const SURVIVOR: NodeId = NodeId(2);
+const NEW_HISTORY: HistoryId = HistoryId(8);
+const ERASED_USER: UserId = UserId(5);
+const NOW: TimeMs = TimeMs(1_800_000_000_000);
+const SHARDS: [ShardId; 2] = [ShardId(0), ShardId(1)];
+
+/// Shard 0 has an erasure that shard 1 lacks, and shard 1 has applied an effect that shard 0 has not sent. None of
+/// these entries is known to be committed.
+fn survivor_disk() -> FaultyDisk {
+    let disk = FaultyDisk::new();
+    let (last_record, last_user) = (logstore::id::ServerMsgId(0), UserId(0));
+    let new = NewShards {
+        node: SURVIVOR,
+        history: HistoryId(7),
+        shards: 2,
+        time: NOW,
+        window_from: TimeMs(0),
+        last_record,
+        last_user,
+    };
+    let planted = bootstrap::found::<Error>(&disk.handle(), &new, |_| Ok(())).unwrap();
+    let options = || JournalOptions { file_bytes: 64 << 10, ..JournalOptions::default() };
+    bootstrap::plant(&disk.handle(), options(), SURVIVOR, &planted).unwrap();
+
+    let tell = |name: &str| Command::Tell { name: name.into(), value: Some("value".into()) };
+    let effects = vec![Effect::ConfirmName { name: "erin".into(), user: UserId(6) }];
+    let commands = [
+        vec![tell("node/3"), tell("setting"), Command::Erase { user: ERASED_USER }],
+        vec![Command::Effects { from: ShardId(0), incarnation: 1, first: 1, effects }],
+    ];
+    let journal = Journal::open(disk.handle(), options(), Box::new(|_| {})).unwrap();
+    for (shard, commands) in SHARDS.into_iter().zip(commands) {
+        let id = |index| LogId { term: Term(2), leader: NodeId(0), index: LogIndex(index) };
+        let entries = vec![
+            Entry { id: id(3), kind: EntryKind::Membership, payload: encode_membership(&joint_membership()) },
+            Entry { id: id(4), kind: EntryKind::Normal, payload: Batch { time: NOW, commands }.encode() },
+        ];
+        wait_until_durable(|done| journal.append(shard, entries, done)).unwrap();
+    }
+    journal.close();
+    disk
+}
+
+/// Node 4 is replacing node 3, and node 5 is a learner. Nodes 2, 4 and 5 joined after the founding.
+fn joint_membership() -> RaftMembership {
+    let [one, two, three, four, five] =
+        [(1, 0), (2, 3), (3, 0), (4, 1), (5, 1)].map(|(node, generation)| ReplicaId::new(NodeId(node), generation).0);
+    let nodes: BTreeMap<_, _> = [one, two, three, four, five].map(|id| (id, BasicNode::default())).into();
+    RaftMembership::new(vec![[one, two, three].into(), [one, two, four].into()], nodes).unwrap()
+}
+
+fn assert_recovered(disk: &Arc<dyn Disk>) {
+    let sets = open_all_segments(disk, &SHARDS).unwrap();
+    assert_eq!(causality::check(&sets).unwrap(), []);
+    for (shard, set) in SHARDS.into_iter().zip(&sets) {
+        assert!(erasure::recorded_in(set).unwrap().contains_key(&ERASED_USER), "shard {shard}");
+        let replica = ReplayedShard::open(disk, shard).unwrap();
+        assert_eq!(replica.read_state(|state| (state.history(), state.incarnation())), (Some(NEW_HISTORY), 2));
+        let members = replica.membership().membership();
+        assert_eq!(members.get_joint_config(), &[BTreeSet::from([SURVIVOR.0])]);
+        assert_eq!(members.nodes().count(), 1);
+    }
+    let metadata = ReplayedShard::open(disk, ShardId(0)).unwrap().read_state(|state| state.facts().clone());
+    assert_eq!(metadata.iter().collect::<Vec<_>>(), [("setting", "value")]);
+}
+
+#[test]
+fn an_inspection_reports_the_log_ends_and_the_repairs_and_writes_nothing() {
+    let disk = survivor_disk();
+    let steps = disk.steps();
+    let report = inspect(&disk.handle()).unwrap();
+    assert_eq!(disk.steps(), steps);
+    let ends: Vec<_> = report.logs.iter().map(|log| (log.shard, log.last.term, log.last.index)).collect();
+    assert_eq!(ends, SHARDS.map(|shard| (shard, Term(2), LogIndex(4))));
+    assert_eq!(report.logs[0].voters, BTreeSet::from([1, 2, 3, 4].map(NodeId)));
+    let skipped: Vec<_> = report.mismatches.iter().map(ToString::to_string).collect();
+    assert_eq!(skipped, ["shard 1 has 1 updates that shard 0 has not sent yet"]);
+    assert_eq!(report.erasures, BTreeSet::from([ERASED_USER]));
+}
+
+#[test]
+fn a_recovery_can_be_repeated_after_a_crash_at_any_step() {
+    let before = survivor_disk();
+    for steps in 0.. {
+        let disk = before.crash(Survives::Everything);
+        disk.power_off_after(steps);
+        let is_complete = recover(&disk.handle(), NEW_HISTORY, SURVIVOR).is_ok();
+        let disk = disk.crash(if steps % 2 == 0 { Survives::Everything } else { Survives::Nothing }).handle();
+        recover(&disk, NEW_HISTORY, SURVIVOR).unwrap_or_else(|error| panic!("after {steps} steps: {error}"));
+        assert_recovered(&disk);
+        if is_complete {
+            assert!(steps > 0);
+            return;
+        }
+    }
+}
+
+#[test]
+fn a_shard_may_lack_an_erasure_unless_it_records_it_or_its_log_continues_long_after_it() {
+    let (asked, soon, late) = (TimeMs(500_000), TimeMs(501_000), TimeMs(900_000));
+    let row = |ms| ErasedRow { upto: LogIndex(7), asked: TimeMs(ms) };
+    assert!(may_lack(None, asked, soon) && may_lack(None, asked, late));
+    assert!(may_lack(Some(&row(100)), asked, soon));
+    assert!(!may_lack(Some(&row(499_990)), asked, late));
+    assert!(!may_lack(Some(&row(500_000)), asked, soon));
+}
