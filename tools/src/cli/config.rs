@@ -8,6 +8,7 @@ use gateway::config::{Config, MemoryPlan, Sources, keys_of, load};
 
 use crate::common::exit::Outcome;
 use crate::common::output::{Format, Globals};
+pub use crate::common::variables::environment;
 
 /// A configuration file that documents every key and its default.
 pub const COMMENTED: &str = include_str!("../../skein.toml");
@@ -103,16 +104,6 @@ impl SourceArgs {
         flags.extend(self.core.iter().map(|cores| ("gateway.cores".into(), cores.clone())));
         Ok(Sources { dev: self.dev, file: self.config.clone(), environment, flags })
     }
-}
-
-/// Returns the environment variables, without any `SKEIN_*` variable that matches no configuration key, and warnings
-/// about the omitted variables.
-pub fn environment() -> (Vec<(String, String)>, Vec<String>) {
-    let variables =
-        std::env::vars_os().filter_map(|(name, text)| Some((name.into_string().ok()?, text.into_string().ok()?)));
-    let mut sources = Sources { environment: variables.collect(), ..Sources::default() };
-    let warnings = sources.drop_unknown_variables();
-    (sources.environment, warnings)
 }
 
 fn parse_key_value(text: &str) -> Result<(String, String), String> {

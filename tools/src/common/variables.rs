@@ -1,8 +1,19 @@
-//! Decides which environment variables may set command-line options.
+//! Decides which environment variables may set command-line options and configuration keys.
 //!
 //! Invariant: a valid command line never fails because an environment variable is empty or conflicts with a flag.
 
 use clap::{Arg, Command};
+use gateway::config::Sources;
+
+/// Returns the environment variables, without any `SKEIN_*` variable that matches no configuration key, and warnings
+/// about the omitted variables.
+pub fn environment() -> (Vec<(String, String)>, Vec<String>) {
+    let variables =
+        std::env::vars_os().filter_map(|(name, text)| Some((name.into_string().ok()?, text.into_string().ok()?)));
+    let mut sources = Sources { environment: variables.collect(), ..Sources::default() };
+    let warnings = sources.drop_unknown_variables();
+    (sources.environment, warnings)
+}
 
 /// Makes the command's options ignore environment variables that are empty or conflict with a flag.
 pub fn without_unusable(command: Command) -> Command {

@@ -4,9 +4,8 @@
 //! Invariants: a backup has either all log entries since the previous backup or none. Each entries file is verified
 //! against its BLAKE3 hash before any of it is used, and by its internal checksums while it is read.
 
-use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, bail};
 use gateway::client::Error;
@@ -16,8 +15,9 @@ use logstore::id::{HistoryId, LogIndex, ShardId};
 use logstore::io::private;
 use sequencer::points::EntryRun;
 
+use super::metadata::{Save, SavedEntries, SavedShard};
 use super::points::follows;
-use super::store::{Save, SavedEntries, SavedShard, Store, sync_dir};
+use super::store::{Store, entries_path, sync_dir};
 use crate::common::progress::Progress;
 use crate::data::export::Remote;
 
@@ -46,7 +46,10 @@ pub fn fetch(remote: &Remote, store: &Store, before: &Save, save: &mut Save) -> 
     }
     sync_dir(&dir)?;
     sync_dir(dir.parent().context("the entries directory has no parent")?)?;
-    sync_dir(store.root())?;
+    sync_dir(store.staging_dir())?;
+    for shard in save.shards.iter().filter(|shard| shard.entries.is_some()) {
+        store.publish(&entries_path(save.save, ShardId(shard.shard)))?;
+    }
     Ok(FetchOutcome::Kept)
 }
 
@@ -101,7 +104,7 @@ fn fetch_shard_entries(
         return Ok(Ok(()));
     }
     let head = EntriesHead { shard: id, history: save.history_id()?, after, upto };
-    let path = store.entries_path(save.save, id);
+    let path = store.staging_dir().join(entries_path(save.save, id));
     let written = write_entries_file(remote, head, &path, progress)
         .with_context(|| format!("cannot write {}", path.display()))?;
     Ok(written.map(|entries| save.shards[place].entries = Some(entries)))
@@ -145,9 +148,10 @@ pub fn count_entries_in_chain(saves: &[Save]) -> u64 {
 
 /// One shard's log entries across a series of consecutive backups, from the first backup to the last.
 pub struct EntryChain {
+    store: Store,
     history: HistoryId,
     /// The path of each entries file, with the range of log indexes in it: exclusive start, inclusive end.
-    files: Vec<(PathBuf, LogIndex, LogIndex)>,
+    files: Vec<(String, LogIndex, LogIndex)>,
     shard: ShardId,
 }
 
@@ -161,22 +165,23 @@ impl EntryChain {
             let [before, save] = [&pair[0], &pair[1]];
             if save.shards[place].entries.is_some() {
                 let [after, upto] = [before, save].map(|save| LogIndex(save.shards[place].upto_index));
-                files.push((store.entries_path(save.save, shard), after, upto));
+                files.push((entries_path(save.save, shard), after, upto));
             }
         }
-        Ok(EntryChain { history: saves[0].history_id()?, files, shard })
+        Ok(EntryChain { store: store.clone(), history: saves[0].history_id()?, files, shard })
     }
 
     /// Iterates over the entries of all files in order.
     pub fn entries<'a>(&'a self) -> EntryRun<'a, anyhow::Error> {
-        let file = |(path, after, upto): &'a (PathBuf, LogIndex, LogIndex)| -> Box<dyn Iterator<Item = anyhow::Result<Entry>>> {
-            let head = EntriesHead { shard: self.shard, history: self.history, after: *after, upto: *upto };
-            let name = move || path.display().to_string();
-            match open_entries_file(path, head) {
-                Ok(reader) => Box::new(reader.map(move |entry| entry.with_context(name))),
-                Err(error) => Box::new(std::iter::once(Err(error.context(name())))),
-            }
-        };
+        let file =
+            |(path, after, upto): &'a (String, LogIndex, LogIndex)| -> Box<dyn Iterator<Item = anyhow::Result<Entry>>> {
+                let head = EntriesHead { shard: self.shard, history: self.history, after: *after, upto: *upto };
+                let name = move || format!("{}/{path}", self.store);
+                match open_entries_file(&self.store, path, head) {
+                    Ok(reader) => Box::new(reader.map(move |entry| entry.with_context(name))),
+                    Err(error) => Box::new(std::iter::once(Err(error.context(name())))),
+                }
+            };
         Box::new(self.files.iter().flat_map(file))
     }
 }
@@ -185,8 +190,8 @@ impl EntryChain {
 pub fn verify(store: &Store, before: Option<&Save>, save: &Save, deep: bool) -> anyhow::Result<()> {
     for (place, shard) in save.shards.iter().enumerate() {
         let Some(entries) = &shard.entries else { continue };
-        let path = store.entries_path(save.save, ShardId(shard.shard));
-        verify_file(&path, entries, deep).with_context(|| path.display().to_string())?;
+        let path = entries_path(save.save, ShardId(shard.shard));
+        verify_file(store, &path, entries, deep).with_context(|| format!("{store}/{path}"))?;
         if let Some(before) = before.filter(|before| deep && follows(before, save)) {
             let trail = EntryChain::of(store, &[before.clone(), save.clone()], place)?;
             trail.entries().try_for_each(|entry| entry.map(drop))?;
@@ -195,14 +200,15 @@ pub fn verify(store: &Store, before: Option<&Save>, save: &Save, deep: bool) -> 
     Ok(())
 }
 
-fn verify_file(path: &Path, entries: &SavedEntries, deep: bool) -> anyhow::Result<()> {
-    let bytes = fs::metadata(path)?.len();
+fn verify_file(store: &Store, path: &str, entries: &SavedEntries, deep: bool) -> anyhow::Result<()> {
+    let file = store.read(path)?;
+    let bytes = file.size()?;
     if bytes != entries.bytes {
         bail!("the file has {bytes} bytes, expected {}", entries.bytes);
     }
     if deep {
         let mut hasher = blake3::Hasher::new();
-        io::copy(&mut File::open(path)?, &mut hasher)?;
+        io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, file), &mut hasher)?;
         if hasher.finalize().to_hex().as_str() != entries.blake3 {
             bail!("the file does not verify against its hash, so it is damaged");
         }
@@ -210,8 +216,8 @@ fn verify_file(path: &Path, entries: &SavedEntries, deep: bool) -> anyhow::Resul
     Ok(())
 }
 
-fn open_entries_file(path: &Path, head: EntriesHead) -> anyhow::Result<EntriesReader<impl Read + use<>>> {
-    let reader = EntriesReader::open(BufReader::with_capacity(BUFFER_BYTES, File::open(path)?))?;
+fn open_entries_file(store: &Store, path: &str, head: EntriesHead) -> anyhow::Result<EntriesReader<impl Read + use<>>> {
+    let reader = EntriesReader::open(BufReader::with_capacity(BUFFER_BYTES, store.read(path)?))?;
     if reader.head() != head {
         bail!("the file's header is {:?}, expected {head:?}", reader.head());
     }

@@ -5,7 +5,6 @@
 //! "before" is decided by log index. Otherwise it is decided by log timestamp.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context;
@@ -16,7 +15,8 @@ use logstore::segment::BlockCache;
 use sequencer::erased_again::{self, Erased};
 use sequencer::state::ErasedRow;
 
-use super::store::{Save, Store};
+use super::metadata::Save;
+use super::store::Store;
 
 /// Block cache size. A small one suffices: the rows that record erasures are few and are read once.
 const BLOCK_CACHE_BYTES: u64 = 1 << 20;
@@ -35,12 +35,11 @@ impl KnownErasures {
         let mut known = KnownErasures::default();
         let mut seen = HashSet::new();
         for save in store.saves()? {
-            known.read_backup_erasures(store.root(), &save, &mut seen).with_context(|| {
+            known.read_backup_erasures(store, &save, &mut seen).with_context(|| {
                 format!(
-                    "cannot read the erasures recorded in backup {} of {}; to ignore that backup, move its file out \
+                    "cannot read the erasures recorded in backup {} of {store}; to ignore that backup, move its file out \
                      of saves/",
-                    save.save,
-                    store.root().display()
+                    save.save
                 )
             })?;
         }
@@ -49,11 +48,11 @@ impl KnownErasures {
 
     fn read_backup_erasures(
         &mut self,
-        root: &Path,
+        store: &Store,
         save: &Save,
         seen: &mut HashSet<(HistoryId, String)>,
     ) -> anyhow::Result<()> {
-        let (disk, cache) = (logstore::io::read_only(root), Arc::new(BlockCache::new(BLOCK_CACHE_BYTES)));
+        let (disk, cache) = (store.disk(), Arc::new(BlockCache::new(BLOCK_CACHE_BYTES)));
         let history = save.history_id()?;
         for shard in &save.shards {
             let noted = self.noted.entry((history, ShardId(shard.shard))).or_default();

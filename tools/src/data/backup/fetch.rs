@@ -1,7 +1,8 @@
-//! Copies the segment files of a snapshot to a directory, skipping files that the directory already contains.
+//! Copies the segment files of a snapshot to a store, skipping files that the store already contains.
 //!
-//! A file gets its final name once all its bytes are synced. It is then fully verified, and removed if that fails. An
-//! existing file is checked against the segment identity in its name, and fetched again if it does not match.
+//! A file gets its final name once all its bytes are synced. It is then fully verified, and removed if that fails. Only
+//! then is it uploaded, if the store is a bucket. An existing file is checked against the segment identity in its name,
+//! and fetched again if it does not match.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -13,7 +14,7 @@ use logstore::SegmentSet;
 use logstore::io::{Disk, private};
 use logstore::segment::{BlockCache, SegmentInfo};
 
-use super::store::sync_dir;
+use super::store::{Store, sync_dir};
 use crate::common::progress::Progress;
 use crate::data::export::Remote;
 
@@ -31,25 +32,27 @@ pub struct Fetched {
     pub kept: u64,
 }
 
-/// Fetches all segment files of `sets` into `root`. If `link` names a data directory on the same file system, makes
+/// Fetches all segment files of `sets` into `store`. If `link` names a data directory on the same file system, makes
 /// hard links instead of copies.
-pub fn fetch(remote: &Remote, sets: &[Arc<SegmentSet>], root: &Path, link: Option<&Path>) -> anyhow::Result<Fetched> {
+pub fn fetch(remote: &Remote, sets: &[Arc<SegmentSet>], store: &Store, link: Option<&Path>) -> anyhow::Result<Fetched> {
     let infos: Vec<&SegmentInfo> = sets.iter().flat_map(|set| set.manifest().segments()).collect();
     let progress = Progress::begin("saved", infos.iter().map(|info| info.file_bytes).sum());
-    let (disk, cache) = (logstore::io::read_only(root), Arc::new(BlockCache::new(1 << 20)));
+    let (root, stored) = (store.staging_dir(), store.disk());
+    let (staged, cache) = (logstore::io::read_only(root), Arc::new(BlockCache::new(1 << 20)));
     let mut fetched = Fetched::default();
     for info in infos {
-        if SegmentSet::open_listed(&disk, info, &cache).is_ok() {
+        if SegmentSet::open_listed(&stored, info, &cache).is_ok() {
             fetched.kept += 1;
             progress.add(info.file_bytes);
             continue;
         }
         fetch_segment(remote, info, root, link, &progress)?;
-        if let Err(error) = verify_segment(&disk, info, &cache) {
+        if let Err(error) = verify_segment(&staged, info, &cache) {
             // Remove the file, or the next backup would assume that it has been verified.
             remove_if_exists(&root.join(info.path()))?;
             return Err(error);
         }
+        store.publish(&info.path())?;
         fetched.files += 1;
         fetched.bytes += info.file_bytes;
     }

@@ -16,9 +16,11 @@ use crate::common::output::{Globals, Printer, Row};
 use crate::common::progress::Progress;
 use crate::data::export;
 
+pub mod bucket;
 mod entries;
 pub mod erased;
 mod fetch;
+mod metadata;
 mod points;
 mod restore;
 mod restore_point;
@@ -26,7 +28,8 @@ pub mod store;
 
 use entries::FetchOutcome;
 pub use fetch::Fetched;
-use store::{Save, Store};
+use metadata::{Save, SavedShard};
+use store::{Reservation, Store};
 
 /// Arguments of `skein backup`.
 #[derive(ClapArgs)]
@@ -42,19 +45,24 @@ enum Command {
     /// Back up a running node
     ///
     /// Takes a consistent snapshot of all shards. Files that earlier backups already hold are reused.
+    ///
+    /// For an S3 store, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, and AWS_ENDPOINT_URL unless the
+    /// store is Amazon's.
     #[command(after_help = "Examples:\n  skein backup save ./backups --data-dir ./skein-data\n  \
-        skein backup save /mnt/backups --admin-key admin.pem --server 10.0.0.5:7400 -o json")]
+        skein backup save s3://backups/skein --admin-key admin.pem --server 10.0.0.5:7400 -o json")]
     Save(SaveArgs),
     /// Restore a backup into a new data directory
     #[command(after_help = "\
 Examples:
   skein backup restore ./backups --data-dir ./restored
   skein backup restore ./backups --data-dir ./restored --at 2026-11-23T12:00:00Z
+  skein backup restore s3://backups/skein --data-dir data-1 --cluster-config node-1.toml
 
 With --at, each shard is restored up to its last entry at or before that time; `skein backup status` shows the
-available range. The data directory must be empty or absent. The result is a single node, even from a
-cluster's backup. It has a new history id, so clients discard what they received after the backup. Backups
-contain no keys: copy the old ones, or create new ones with `skein config init-keys`.")]
+available range. The data directory must be empty or absent. The result is a single node or, with
+--cluster-config, the first node of a new cluster. It has a new history id, so clients discard what they
+received after the backup. Backups contain no keys: copy the old ones, or create new ones with
+`skein config init-keys`.")]
     Restore(restore::Args),
     /// List backups and the points in time they can restore
     ///
@@ -68,7 +76,7 @@ contain no keys: copy the old ones, or create new ones with `skein config init-k
 /// Arguments of `save`.
 #[derive(ClapArgs)]
 struct SaveArgs {
-    /// Backup directory
+    /// Backup directory, or s3://BUCKET/PREFIX
     #[arg(value_name = "PATH")]
     path: PathBuf,
     /// Make hard links instead of copies if PATH and --data-dir share a file system
@@ -79,6 +87,9 @@ struct SaveArgs {
     /// Maximum time to wait for the node to write the snapshot to segment files
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = crate::common::args::duration)]
     timeout: Duration,
+    /// Client address of a node to continue with if the backup fails, as when its node is removed; may be repeated
+    #[arg(long = "fallback-server", value_name = "ADDR")]
+    fallback_servers: Vec<String>,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -86,7 +97,7 @@ struct SaveArgs {
 /// Arguments of the subcommand that prints the status of a backup directory.
 #[derive(ClapArgs)]
 struct StatusArgs {
-    /// Backup directory
+    /// Backup directory, or s3://BUCKET/PREFIX
     #[arg(value_name = "PATH")]
     path: PathBuf,
     /// Verify every byte
@@ -113,8 +124,8 @@ pub struct CompletedBackup {
     points: Option<points::Range>,
     /// Why this backup does not extend the range of point-in-time restore, even though an earlier backup exists.
     no_points: Option<String>,
-    /// Lock that prevents concurrent backups into the directory.
-    _lock: std::fs::File,
+    /// Keeps other backups out of a directory while the caller works on it.
+    _reservation: Reservation,
 }
 
 /// Output row for one backup.
@@ -168,8 +179,7 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
     let mut printer = Printer::new(globals);
     match args.command {
         Command::Save(args) => {
-            let link = args.admin.data_dir.clone().filter(|_| args.link);
-            let saved = save(&Store::at(&args.path), &args.admin, link, RestorePoints::Between, args.timeout, globals)?;
+            let saved = save_from_any_server(&args, globals)?;
             if let Some(why) = &saved.no_points {
                 eprintln!("point-in-time restore is not possible between the previous backup and this one: {why}");
             }
@@ -180,7 +190,25 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
     }
 }
 
-/// Takes a consistent snapshot of a running node and adds it to the backup directory.
+/// Takes a backup from the first server that completes it. Replicas have identical segments, so each attempt reuses the
+/// files of those before it.
+fn save_from_any_server(args: &SaveArgs, globals: &Globals) -> Result<CompletedBackup, Failure> {
+    if args.link && bucket::as_url(&args.path).is_some() {
+        return Err(Failure::Usage("--link requires a backup directory, not an S3 store".into()));
+    }
+    let (store, link) = (Store::open(&args.path)?, args.admin.data_dir.clone().filter(|_| args.link));
+    let attempt =
+        |globals: &Globals| save(&store, &args.admin, link.clone(), RestorePoints::Between, args.timeout, globals);
+    let mut saved = attempt(globals);
+    for server in &args.fallback_servers {
+        let Err(failure) = saved else { break };
+        eprintln!("skein: {}; continuing with {server}", fanout::text::escape_output(&failure.into_message()));
+        saved = attempt(&Globals { server: Some(server.clone()), ..globals.clone() });
+    }
+    saved
+}
+
+/// Takes a consistent snapshot of a running node and adds it to the store.
 pub fn save(
     store: &Store,
     admin: &AdminArgs,
@@ -189,11 +217,10 @@ pub fn save(
     limit: Duration,
     globals: &Globals,
 ) -> Result<CompletedBackup, Failure> {
-    store.create()?;
-    let lock = store.lock()?;
-    crate::common::output::warn_if_exposed(store.root());
-    let mut saves = store.saves()?;
-    let number = saves.last().map_or(0, |save| save.save) + 1;
+    let reservation = store.reserve()?;
+    let (mut saves, number) = (store.saves()?, reservation.number);
+    // In a bucket, a concurrent backup with a higher number may have finished already.
+    saves.retain(|save| save.save < number);
     let runtime = export::runtime()?;
     let (remote, sets) = export::cut(admin, globals, runtime.handle(), points == RestorePoints::Between, limit)?;
     let made = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
@@ -202,19 +229,19 @@ pub fn save(
     // Fetch the log entries before the segments: the open export keeps the segments from being deleted, but the journal
     // continues to discard old entries.
     let between = before.map(|before| entries::fetch(&remote, store, before, &mut save)).transpose()?;
-    let fetched = fetch::fetch(&remote, &sets, store.root(), link.as_deref())?;
+    let fetched = fetch::fetch(&remote, &sets, store, link.as_deref())?;
     store.put(&save)?;
     saves.push(save.clone());
     let no_points = match between {
         Some(FetchOutcome::Missing(why)) => Some(format!("{why}; see journal.keep_for_backups")),
         Some(FetchOutcome::Kept) | None => None,
     };
-    Ok(CompletedBackup { save, fetched, points: points::added(&saves), no_points, _lock: lock })
+    Ok(CompletedBackup { save, fetched, points: points::added(&saves), no_points, _reservation: reservation })
 }
 
 /// Builds the output row for a backup.
 pub fn row(save: &Save, new: Fetched, points: Option<points::Range>, state: &str) -> Result<SaveRow, Failure> {
-    let manifests = save.shards.iter().map(store::SavedShard::manifest).collect::<anyhow::Result<Vec<_>>>()?;
+    let manifests = save.shards.iter().map(SavedShard::manifest).collect::<anyhow::Result<Vec<_>>>()?;
     let infos = || manifests.iter().flat_map(|manifest| manifest.segments());
     Ok(SaveRow {
         save: save.save,
@@ -233,13 +260,13 @@ pub fn row(save: &Save, new: Fetched, points: Option<points::Range>, state: &str
 }
 
 fn print_backup_status(args: &StatusArgs, printer: &mut Printer) -> Outcome {
-    let store = Store::at(&args.path);
+    let store = Store::open(&args.path)?;
     let mut seen = hashbrown::HashSet::new();
     let (mut rows, mut bad) = (Vec::new(), 0);
     let saves = store.saves().map_err(|error| Failure::Mismatch(format!("{error:#}")))?;
     for (place, save) in saves.iter().enumerate() {
         let mut new = Fetched::default();
-        for info in save.shards.iter().map(store::SavedShard::manifest).collect::<anyhow::Result<Vec<_>>>()? {
+        for info in save.shards.iter().map(SavedShard::manifest).collect::<anyhow::Result<Vec<_>>>()? {
             for info in info.segments().iter().filter(|info| seen.insert(info.path())) {
                 (new.files, new.bytes) = (new.files + 1, new.bytes + info.file_bytes);
             }
@@ -289,7 +316,7 @@ pub fn choose(store: &Store, number: Option<u64>) -> anyhow::Result<Save> {
             }
             _ => anyhow!("no backup has been made yet"),
         })
-        .with_context(|| store.root().display().to_string())
+        .with_context(|| store.to_string())
 }
 
 /// Returns the backups needed to restore the time `at`: the base backup, followed by the backups whose log entries must
@@ -297,7 +324,7 @@ pub fn choose(store: &Store, number: Option<u64>) -> anyhow::Result<Save> {
 fn chain_to(store: &Store, at: TimeMs) -> anyhow::Result<Vec<Save>> {
     let saves = store.saves()?;
     let found = points::chain_to(&saves, at).map(<[Save]>::to_vec);
-    found.ok_or_else(|| unrestorable_time_error(&saves, at)).with_context(|| store.root().display().to_string())
+    found.ok_or_else(|| unrestorable_time_error(&saves, at)).with_context(|| store.to_string())
 }
 
 /// Builds the error for a time `at` that cannot be restored. The error names the nearest times that can.

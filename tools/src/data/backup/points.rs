@@ -13,7 +13,7 @@
 
 use logstore::id::TimeMs;
 
-use super::store::Save;
+use super::metadata::Save;
 
 /// A contiguous, inclusive range of restore points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,37 +1,39 @@
 //! `skein backup restore`: turns a backup into a new node's data directory, with a new history id.
 //!
 //! ```text
-//! choose --> open, verified --> bodies of erased messages left out --> laid out --> journal --> identity
+//! choose --> open, verified --> bodies of erased messages left out --> laid out --> new history --> journal --> identity
 //!                               (to a moment: entries replayed, then bodies left out)
 //! ```
 //!
 //! Invariants: the target directory must be empty. Every file is verified before the node identity is written to the
 //! directory. If a restore is interrupted, no node can start in the directory, and the next restore clears it. A
-//! message is not restored if any backup in the backup directory records it as erased. At first start, every shard
-//! switches to the new history id, and every outbox of cross-shard messages gets a new incarnation number. The result
-//! is a single node, however many voting replicas the backed-up shards had.
+//! message is not restored if any backup in the backup directory records it as erased. The restored node is the only
+//! voter of every shard, whatever Raft membership the backup has, and holds all media that was stored on a node.
 
-use std::fs::File;
+use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use clap::Args as ClapArgs;
-use gateway::data_dir::owner_of_this_process;
+use gateway::config::{self, Config, Sources};
+use gateway::data_dir::{self, Identity, owner_of_this_process};
 use gateway::new_data_dir::NewDataDir;
-use logstore::id::{NodeId, TimeMs};
+use logstore::id::{NodeId, ShardId, TimeMs};
 use logstore::io::{Disk, private};
 use logstore::segment::BlockCache;
 use logstore::{Manifest, SegmentSet};
-use sequencer::causality;
+use sequencer::causality::Mismatch;
 use sequencer::erased_again::{self, Erased};
-use sequencer::founding::{self, Planted};
+use sequencer::restore::new_history;
+use sequencer::{Level, sealed_level, sealed_level_of};
 use serde::Serialize;
 
 use super::erased::KnownErasures;
+use super::metadata::Save;
 use super::restore_point::{self, RestorePoint};
-use super::store::{Save, Store, sync_dir};
+use super::store::{Store, sync_dir};
 use crate::common::exit::Outcome;
 use crate::common::output::{Printer, Row, warn_if_exposed};
 use crate::common::progress::Progress;
@@ -39,11 +41,12 @@ use crate::data::import::create_journal;
 
 /// Id of the restored node, which is the only Raft voter of every shard.
 const RESTORED_NODE_ID: NodeId = NodeId(1);
+const COPY_BUFFER_BYTES: usize = 1 << 20;
 
 /// Arguments of `skein backup restore`.
 #[derive(ClapArgs)]
 pub struct Args {
-    /// Backup directory
+    /// Backup directory, or s3://BUCKET/PREFIX
     #[arg(value_name = "PATH")]
     path: PathBuf,
     /// Data directory to create
@@ -55,6 +58,9 @@ pub struct Args {
     /// Restore everything up to this log time, and nothing later; UTC unless it has an offset
     #[arg(long, value_name = "TIME", value_parser = crate::common::args::time)]
     at: Option<SystemTime>,
+    /// Restore as node 1 of a new cluster, with this configuration file; the other nodes then join it
+    #[arg(long, value_name = "FILE")]
+    cluster_config: Option<PathBuf>,
 }
 
 /// Summary of a restore.
@@ -108,7 +114,7 @@ impl Row for RestoreSummary {
 /// The shards restored so far.
 #[derive(Default)]
 pub(super) struct RestoredShards {
-    pub(super) planted: Vec<Planted>,
+    pub(super) shards: Vec<ShardId>,
     pub(super) log_time: TimeMs,
     pub(super) records: u64,
     pub(super) cut_lower: usize,
@@ -124,18 +130,23 @@ pub(super) struct Destination<'a> {
 /// Runs `skein backup restore`.
 pub fn run(args: Args, printer: &mut Printer) -> Outcome {
     let at = args.at.map(|at| at.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64));
-    let store = Store::at(&args.path);
+    let store = Store::open(&args.path)?;
     let moment = at.map(|at| RestorePoint::find_verified_restore_point(&store, TimeMs(at))).transpose()?;
     let save = match &moment {
         Some(moment) => moment.base_backup().clone(),
         None => super::choose(&store, args.save)?,
     };
     let sets = store.sets(&save)?;
+    let cluster =
+        args.cluster_config.map(|file| load_cluster_config(file, &args.data_dir, &save, &sets)).transpose()?;
     let known = KnownErasures::of(&store)?;
     let (history, laid_out) = create_data_dir(&save, &args.data_dir, |place| match &moment {
         Some(moment) => restore_point::restore_shards(&store, moment, &sets, &known, place),
         None => restore_shards(&store, &save, &sets, &known, place),
     })?;
+    if let Some(config) = &cluster {
+        make_first_node(config)?;
+    }
     printer.one(&RestoreSummary {
         data_dir: args.data_dir.display().to_string(),
         save: save.save,
@@ -149,6 +160,35 @@ pub fn run(args: Args, printer: &mut Printer) -> Outcome {
     })
 }
 
+/// Loads the configuration of the new cluster's first node, and checks that the backup can become a cluster.
+fn load_cluster_config(
+    file: PathBuf,
+    data_dir: &Path,
+    save: &Save,
+    sets: &[Arc<SegmentSet>],
+) -> anyhow::Result<Config> {
+    let level = sets.iter().filter_map(|set| sealed_level_of(set)).max().unwrap_or_default();
+    if level < Level::FIFTH {
+        bail!(
+            "the backup has format level {level}, at which no node can join a cluster: restore it without \
+             --cluster-config, start the node and run `skein cluster upgrade`, then stop it and run `skein cluster \
+             init --keep-data`"
+        );
+    }
+    let flags = vec![("data_dir".into(), data_dir.to_str().context("--data-dir is not UTF-8")?.into())];
+    let (environment, _) = crate::common::variables::environment();
+    Ok(config::load(&Sources { dev: save.dev, file: Some(file), environment, flags })?)
+}
+
+fn make_first_node(config: &Config) -> anyhow::Result<()> {
+    let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
+    gateway::node::convert_to_cluster(config, &now).context(
+        "the backup is restored as a single node; correct the following and run `skein cluster init --keep-data`",
+    )?;
+    eprintln!("skein: next, start this node, and each other node with --join {}", config.cluster_address());
+    Ok(())
+}
+
 /// Creates a data directory, which `restore_shards` fills. Returns its history id and what was restored.
 fn create_data_dir(
     save: &Save,
@@ -160,32 +200,27 @@ fn create_data_dir(
     let dir = NewDataDir::begin(data_dir, &owner)?;
     warn_if_exposed(data_dir);
     let disk = logstore::io::real(dir.path());
-    let mut laid_out = restore_shards(&Destination { disk: &disk, path: dir.path() })?;
-    repair_inconsistent_snapshot(&disk, &mut laid_out.planted)?;
+    let laid_out = restore_shards(&Destination { disk: &disk, path: dir.path() })?;
+    let (node, history) = (RESTORED_NODE_ID, data_dir::new_history());
+    let begun = new_history::begin(&disk, &laid_out.shards, history, node)?;
+    warn_about_inconsistent_snapshot(&begun.mismatches);
     sync_dir(&dir.path().join("segments"))?;
-    create_journal(&disk, RESTORED_NODE_ID, &laid_out.planted)?;
-    let identity = dir.finish(save.dev, &now, Some(save.history_id()?))?;
-    Ok((format!("{:032x}", identity.history.0), laid_out))
+    create_journal(&disk, node, &begun.planted)?;
+    let (restored_from, level) = (Some(save.history_id()?), sealed_level(&disk));
+    dir.finish_as(Identity { node, history, dev: save.dev, created: now, restored_from, key: None, level })?;
+    Ok((format!("{:032x}", history.0), laid_out))
 }
 
-/// Repairs shards that do not form a causally consistent snapshot, and prints a warning. Cluster backups made by the
-/// first release may have this problem. Without the repair, the shards would refuse or drop each other's cross-shard
-/// messages from now on.
-fn repair_inconsistent_snapshot(disk: &Arc<dyn Disk>, planted: &mut [Planted]) -> anyhow::Result<()> {
-    let cache = Arc::new(BlockCache::new(1 << 20));
-    let open = |one: &Planted| SegmentSet::open(disk, one.shard, &cache).map(Arc::new);
-    let mismatches = causality::check(&planted.iter().map(open).collect::<Result<Vec<_>, _>>()?)?;
-    let Some(first) = mismatches.first() else { return Ok(()) };
-    for repaired in causality::repair(disk, &mismatches)? {
-        planted.iter_mut().filter(|one| one.shard == repaired.shard).for_each(|one| *one = repaired);
-    }
+/// Prints a warning if the shards did not form a causally consistent snapshot, and were repaired. Cluster backups made
+/// by the first release may have this problem.
+fn warn_about_inconsistent_snapshot(mismatches: &[Mismatch]) {
+    let Some(first) = mismatches.first() else { return };
     let updates: u64 = mismatches.iter().map(|one| one.applied.abs_diff(one.expected.last)).sum();
     eprintln!(
         "skein: warning: this backup is not a consistent snapshot (for example, {first}). The node will serve, but up \
          to {updates} registrations, friend requests, blocks or invitations of that moment may be half done; another \
          backup may not have this problem"
     );
-    Ok(())
 }
 
 /// Restores the shards of a backup, leaving out erased messages.
@@ -200,7 +235,7 @@ fn restore_shards(
     let progress = start_segment_progress(sets);
     let mut laid_out = RestoredShards { log_time: TimeMs(save.log_time_ms()), ..RestoredShards::default() };
     for set in sets {
-        let manifest = copy_segments(set, &known.of_shard(of, set)?, store.root(), place, &progress)?;
+        let manifest = copy_segments(set, &known.of_shard(of, set)?, store, place, &progress)?;
         laid_out.add_shard(&manifest, place)?;
     }
     Ok(laid_out)
@@ -217,10 +252,12 @@ impl RestoredShards {
     /// lists.
     pub(super) fn add_shard(&mut self, manifest: &Manifest, place: &Destination<'_>) -> anyhow::Result<()> {
         let shard = manifest.shard();
-        let checkpoint = manifest.checkpoint().with_context(|| format!("the backup has no data for shard {shard}"))?;
-        self.planted.push(Planted { shard, sealed: checkpoint.seal });
+        if manifest.checkpoint().is_none() {
+            bail!("the backup has no data for shard {shard}");
+        }
+        self.shards.push(shard);
         self.records += manifest.segments().iter().map(|info| info.counts.records).sum::<u64>();
-        founding::with_only_voter(manifest, RESTORED_NODE_ID)?.store(&**place.disk)?;
+        manifest.store(&**place.disk)?;
         Ok(SegmentSet::open(place.disk, shard, &Arc::new(BlockCache::new(1 << 20)))?.verify()?)
     }
 }
@@ -229,14 +266,14 @@ impl RestoredShards {
 pub(super) fn copy_segments(
     set: &SegmentSet,
     erased: &Erased,
-    from: &Path,
+    store: &Store,
     place: &Destination<'_>,
     progress: &Progress,
 ) -> anyhow::Result<Manifest> {
     let rewritten = if erased.is_empty() { Vec::new() } else { erased_again::rewrite(place.disk, set, erased)? };
     for info in set.manifest().segments() {
         if !rewritten.iter().any(|new| new.span.first == info.span.first) {
-            copy_file(&from.join(info.path()), &place.path.join(info.path()))?;
+            copy_file(store, &info.path(), &place.path.join(info.path()))?;
         }
         progress.add(info.file_bytes);
     }
@@ -249,14 +286,13 @@ pub(super) fn copy_segments(
     Ok(manifest)
 }
 
-fn copy_file(from: &Path, to: &Path) -> anyhow::Result<()> {
+fn copy_file(store: &Store, from: &str, to: &Path) -> anyhow::Result<()> {
     let dir = to.parent().context("the segment's path has no parent directory")?;
     private::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    // Avoid `fs::copy`, which would also copy the permissions of the backup's file.
-    let mut source = File::open(from).with_context(|| format!("cannot read {}", from.display()))?;
+    let source = store.read(from).with_context(|| format!("cannot read {store}/{from}"))?;
     let copied = private::create(to).and_then(|mut copy| {
-        std::io::copy(&mut source, &mut copy)?;
+        std::io::copy(&mut BufReader::with_capacity(COPY_BUFFER_BYTES, source), &mut copy)?;
         copy.sync_all()
     });
-    copied.with_context(|| format!("cannot write {}", to.display()))
+    copied.with_context(|| format!("cannot copy {store}/{from} to {}", to.display()))
 }

@@ -20,8 +20,9 @@ use sequencer::points::{self, EntryRun, Reached};
 
 use super::entries::{self, EntryChain};
 use super::erased::KnownErasures;
+use super::metadata::Save;
 use super::restore::{Destination, RestoredShards, copy_segments, start_segment_progress};
-use super::store::{Save, Store};
+use super::store::Store;
 use crate::common::progress::Progress;
 
 /// Block cache size. Scans bypass the cache.
@@ -65,7 +66,7 @@ pub(super) fn restore_shards(
     place: &Destination<'_>,
 ) -> anyhow::Result<RestoredShards> {
     let progress = start_segment_progress(sets);
-    let copy_segments = |set: &Arc<SegmentSet>| copy_segments(set, &Erased::new(), store.root(), place, &progress);
+    let copy_segments = |set: &Arc<SegmentSet>| copy_segments(set, &Erased::new(), store, place, &progress);
     let bases = sets.iter().map(copy_segments).collect::<anyhow::Result<Vec<Manifest>>>()?;
     let trails = moment.entry_chains(store)?;
     // The progress total is doubled because the entries are read twice: to find where each shard ends, and to apply
@@ -83,7 +84,7 @@ pub(super) fn restore_shards(
         laid_out.cut_lower += usize::from(is_cut_lower);
         laid_out.add_shard(&rewrite_without_erased_messages(planted.shard, moment, known, place)?, place)?;
     }
-    for shard in laid_out.planted.iter().map(|planted| planted.shard) {
+    for shard in laid_out.shards.iter().copied() {
         // Delete the original files of the segments that were rewritten.
         SegmentSet::open(place.disk, shard, &Arc::new(BlockCache::new(BLOCK_CACHE_BYTES)))?.remove_leftovers()?;
     }

@@ -1,10 +1,11 @@
-//! Layout of a backup directory: segment files, which are named by their identity and shared between backups, and one
+//! Layout of a backup directory, or of a prefix in an S3 bucket: segment files, which are named by their identity and shared between backups, and one
 //! small metadata file per backup.
 //!
 //! ```text
 //! PATH/segments/00003/0000000001-0000000016.L1.3f2a9c0b11d4e587.segment     as in a data directory
 //! PATH/saves/0000000002.save                                               a backup's segments and last indexes
 //! PATH/entries/0000000002/00003.entries                                    shard 3's entries since the previous backup
+//! PATH/saves/0000000002.started                                            in a bucket: reserves the backup's number
 //!
 //! save:  a line of JSON, then "blake3 " and the 64 hex digits of that line's BLAKE3, newline included
 //! ```
@@ -13,20 +14,22 @@
 //! synced. A file with its final name is never written again. An interrupted backup therefore cannot harm another
 //! backup. It may leave files of log entries behind, but no backup refers to them.
 
+use std::fmt;
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
-use logstore::id::{HistoryId, ShardId};
-use logstore::io::{private, volume};
+use logstore::SegmentSet;
+use logstore::id::ShardId;
+use logstore::io::{DataFile, Disk, private, volume};
 use logstore::segment::BlockCache;
-use logstore::{Manifest, SegmentSet};
-use sequencer::{Level, sealed_level_of};
-use serde::{Deserialize, Serialize};
+use sequencer::Level;
+use serde::Deserialize;
+
+use super::bucket::{self, Bucket};
+use super::metadata::{Save, SavedShard, format_version_for_level};
 
 /// The newest backup format version that this code can read.
 const BACKUP_FORMAT_VERSION: u32 = format_version_for_level(Level::NEWEST);
@@ -40,75 +43,105 @@ const BACKUP_METADATA_DIR: &str = "saves";
 const LOG_ENTRIES_DIR: &str = "entries";
 /// Suffix of a backup file.
 const BACKUP_FILE_SUFFIX: &str = ".save";
+/// Suffix of the empty object that reserves a backup's number in a bucket.
+const RESERVATION_SUFFIX: &str = ".started";
 
-/// A directory of backups.
+/// A directory or a bucket of backups. Its methods take paths relative to it.
+#[derive(Clone)]
 pub struct Store {
+    /// The backup directory or, for a bucket, a temporary directory for the files that are about to be uploaded.
     root: PathBuf,
+    bucket: Option<Bucket>,
 }
 
-/// The metadata of one backup, as stored in its `.save` file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Save {
-    /// Format version of this file, determined by the highest storage format level among the backup's shards.
-    backup: u32,
-    /// The backup's number within the directory, starting at 1.
-    pub save: u64,
-    /// Human-readable creation time.
-    pub made: String,
-    /// The history id, which identifies one timeline of the cluster's data, as 32 hex digits.
-    pub history: String,
-    /// Whether the node was created with `--dev`.
-    pub dev: bool,
-    /// The number of the earlier backup from which this backup's log entries continue. Both backups have the same
-    /// history id. `None` if this backup has no log entries.
-    #[serde(default)]
-    pub since: Option<u64>,
-    /// The contents of each shard.
-    pub shards: Vec<SavedShard>,
+/// The right to add the backup with a certain number. No concurrent backup uses the same files.
+pub struct Reservation {
+    /// The number of the new backup.
+    pub number: u64,
+    _directory_lock: Option<File>,
 }
 
-/// One shard of a backup.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct SavedShard {
-    /// The shard id.
-    pub shard: u16,
-    /// Index of the shard's last entry in this backup.
-    pub upto_index: u64,
-    /// Timestamp of the shard's last log entry in this backup.
-    pub log_time_ms: u64,
-    /// The shard's manifest, in base64.
-    manifest: String,
-    /// Describes the file with the shard's log entries since an earlier backup (the one named by this backup's `since`
-    /// field). `None` if there is no such file.
-    #[serde(default)]
-    pub entries: Option<SavedEntries>,
-}
-
-/// Size and hash of a file that holds one shard's log entries between two backups.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct SavedEntries {
-    /// Length in bytes.
-    pub bytes: u64,
-    /// BLAKE3 hash, as 64 hex digits.
-    pub blake3: String,
+/// A sequential reader of one file in a store.
+pub struct StoredFile {
+    file: Arc<dyn DataFile>,
+    offset: u64,
 }
 
 impl Store {
     /// Creates a handle for the backup directory `root`, which need not exist yet.
     pub fn at(root: &Path) -> Store {
-        Store { root: root.to_owned() }
+        Store { root: root.to_owned(), bucket: None }
     }
 
-    /// Returns the path of the backup directory.
-    pub fn root(&self) -> &Path {
+    /// Creates a handle for a backup directory, or for an `s3://BUCKET/PREFIX` URL. Contacts no server.
+    pub fn open(location: &Path) -> anyhow::Result<Store> {
+        let Some(url) = bucket::as_url(location) else { return Ok(Store::at(location)) };
+        let bucket = Bucket::open(url)?;
+        Ok(Store { root: bucket.staging_dir().to_owned(), bucket: Some(bucket) })
+    }
+
+    /// Returns the local directory in which new files are written, before [`Store::publish`] adds them to the store.
+    pub fn staging_dir(&self) -> &Path {
         &self.root
     }
 
+    /// Adds a complete, synced file of the staging directory to the store. A backup directory has it already.
+    pub fn publish(&self, path: &str) -> anyhow::Result<()> {
+        let Some(bucket) = &self.bucket else { return Ok(()) };
+        let staged = self.root.join(path);
+        bucket.upload(path, &staged).with_context(|| format!("cannot write {self}/{path}"))?;
+        fs::remove_file(&staged).with_context(|| format!("cannot remove {}", staged.display()))
+    }
+
+    /// Returns the store's files as a read-only disk.
+    pub fn disk(&self) -> Arc<dyn Disk> {
+        match &self.bucket {
+            Some(bucket) => Arc::new(bucket.clone()),
+            None => logstore::io::read_only(&self.root),
+        }
+    }
+
+    /// Opens a file for reading.
+    pub fn read(&self, path: &str) -> io::Result<StoredFile> {
+        Ok(StoredFile { file: self.disk().open(path)?, offset: 0 })
+    }
+
+    /// Creates the store if needed, and reserves the next backup number.
+    pub fn reserve(&self) -> anyhow::Result<Reservation> {
+        if let Some(bucket) = &self.bucket {
+            return Ok(Reservation { number: self.reserve_in_bucket(bucket)?, _directory_lock: None });
+        }
+        self.create()?;
+        let lock = self.lock()?;
+        crate::common::output::warn_if_exposed(&self.root);
+        let newest = numbers_in(&self.metadata_file_names()?, BACKUP_FILE_SUFFIX).max();
+        Ok(Reservation { number: newest.unwrap_or(0) + 1, _directory_lock: Some(lock) })
+    }
+
+    /// A bucket has no lock that ends with its holder's process. So each attempt takes a number that is never used
+    /// again, and concurrent backups share only segment files, which are uploaded atomically.
+    fn reserve_in_bucket(&self, bucket: &Bucket) -> anyhow::Result<u64> {
+        let names = self.metadata_file_names()?;
+        if names.is_empty() && !(bucket.list("")?.is_empty() && bucket.list_dirs("")?.is_empty()) {
+            bail!("{self} is neither empty nor a backup directory");
+        }
+        let taken = numbers_in(&names, BACKUP_FILE_SUFFIX).chain(numbers_in(&names, RESERVATION_SUFFIX));
+        let number = taken.max().unwrap_or(0) + 1;
+        let path = format!("{BACKUP_METADATA_DIR}/{number:010}{RESERVATION_SUFFIX}");
+        match bucket.create_empty(&path) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                bail!("another backup into {self} is running; wait for it to finish")
+            }
+            created => created.map(|()| number).with_context(|| format!("cannot write {self}/{path}")),
+        }
+    }
+
+    fn metadata_file_names(&self) -> anyhow::Result<Vec<String>> {
+        self.disk().list(BACKUP_METADATA_DIR).with_context(|| format!("cannot list {self}/{BACKUP_METADATA_DIR}"))
+    }
+
     /// Creates the directory if needed. Refuses a non-empty directory that is not a backup directory.
-    pub fn create(&self) -> anyhow::Result<()> {
+    fn create(&self) -> anyhow::Result<()> {
         let saves = self.root.join(BACKUP_METADATA_DIR);
         if !saves.is_dir() && volume::contents(&self.root).is_ok_and(|names| !names.is_empty()) {
             bail!("{} is neither empty nor a backup directory", self.root.display());
@@ -119,7 +152,7 @@ impl Store {
 
     /// Locks the directory against other backups and exports until the returned file is dropped. Two concurrent backups
     /// would pick the same backup number and the same temporary files.
-    pub fn lock(&self) -> anyhow::Result<File> {
+    fn lock(&self) -> anyhow::Result<File> {
         let saves = self.root.join(BACKUP_METADATA_DIR);
         let dir = File::open(&saves).with_context(|| format!("cannot open {}", saves.display()))?;
         match dir.try_lock() {
@@ -134,20 +167,19 @@ impl Store {
 
     /// Loads all backups, oldest first. A corrupt backup file causes an error that names it.
     pub fn saves(&self) -> anyhow::Result<Vec<Save>> {
-        let dir = self.root.join(BACKUP_METADATA_DIR);
-        let entries = fs::read_dir(&dir).with_context(|| format!("{} holds no backups", self.root.display()))?;
-        let mut numbers = Vec::new();
-        for entry in entries {
-            let name = entry?.file_name().to_string_lossy().into_owned();
-            numbers.extend(name.strip_suffix(BACKUP_FILE_SUFFIX).and_then(|number| number.parse::<u64>().ok()));
+        let names = self.metadata_file_names()?;
+        if names.is_empty() && !self.root.join(BACKUP_METADATA_DIR).is_dir() {
+            bail!("{self} holds no backups");
         }
+        let mut numbers: Vec<u64> = numbers_in(&names, BACKUP_FILE_SUFFIX).collect();
         numbers.sort_unstable();
         numbers.into_iter().map(|number| self.load_backup(number)).collect()
     }
 
     /// Adds a backup durably. Every file it lists must already be present and synced.
     pub fn put(&self, save: &Save) -> anyhow::Result<()> {
-        let path = self.backup_file_path(save.save);
+        let (dir, path) = (self.root.join(BACKUP_METADATA_DIR), self.root.join(backup_file_path(save.save)));
+        private::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let draft = path.with_extension("tmp");
         let mut line = serde_json::to_vec(save)?;
         line.push(b'\n');
@@ -156,14 +188,15 @@ impl Store {
         writeln!(file, "blake3 {}", blake3::hash(&line).to_hex())?;
         file.sync_all()?;
         fs::rename(&draft, &path)?;
-        sync_dir(&self.root.join(BACKUP_METADATA_DIR))
+        sync_dir(&dir)?;
+        self.publish(&backup_file_path(save.save))
     }
 
-    /// Removes all backups except `kept`, and the files that only the removed backups use. Returns the number of
+    /// Removes all backups of a directory except `kept`, and the files that only the removed backups use. Returns the number of
     /// segment files removed.
     pub fn keep_only(&self, kept: &Save) -> anyhow::Result<usize> {
         for save in self.saves()?.into_iter().filter(|save| save.save != kept.save) {
-            fs::remove_file(self.backup_file_path(save.save))?;
+            fs::remove_file(self.root.join(backup_file_path(save.save)))?;
         }
         sync_dir(&self.root.join(BACKUP_METADATA_DIR))?;
         remove_dir(&self.root.join(LOG_ENTRIES_DIR))?;
@@ -184,19 +217,14 @@ impl Store {
 
     /// Opens the segments of every shard of a backup, checking each segment against the shard's manifest.
     pub fn sets(&self, save: &Save) -> anyhow::Result<Vec<Arc<SegmentSet>>> {
-        let (disk, cache) = (logstore::io::read_only(&self.root), Arc::new(BlockCache::new(BLOCK_CACHE_BYTES)));
+        let (disk, cache) = (self.disk(), Arc::new(BlockCache::new(BLOCK_CACHE_BYTES)));
         let open = |shard: &SavedShard| Ok(Arc::new(SegmentSet::of(&disk, shard.manifest()?, &cache)?));
         save.shards.iter().map(open).collect()
     }
 
-    /// Returns the directory of a backup's entries files.
+    /// Returns the directory in which a new backup's entries files are written.
     pub fn entries_dir(&self, save: u64) -> PathBuf {
         self.root.join(LOG_ENTRIES_DIR).join(format!("{save:010}"))
-    }
-
-    /// Returns the path of one shard's entries file.
-    pub fn entries_path(&self, save: u64, shard: ShardId) -> PathBuf {
-        self.entries_dir(save).join(format!("{:05}.entries", shard.0))
     }
 
     /// Removes the entries of a backup that was not completed.
@@ -205,9 +233,9 @@ impl Store {
     }
 
     fn load_backup(&self, number: u64) -> anyhow::Result<Save> {
-        let path = self.backup_file_path(number);
-        let bytes = read_bounded(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        let wrong = |what: &str| anyhow!("{}: {what}", path.display());
+        let path = backup_file_path(number);
+        let bytes = self.read(&path).and_then(read_bounded).with_context(|| format!("cannot read {self}/{path}"))?;
+        let wrong = |what: &str| anyhow!("{self}/{path}: {what}");
         let end = bytes.iter().position(|byte| *byte == b'\n').ok_or_else(|| wrong("the file is truncated"))? + 1;
         let format: FormatVersionField =
             serde_json::from_slice(&bytes[..end]).map_err(|_| wrong("the file is not a backup file"))?;
@@ -229,76 +257,50 @@ impl Store {
         }
         Ok(save)
     }
+}
 
-    fn backup_file_path(&self, number: u64) -> PathBuf {
-        self.root.join(BACKUP_METADATA_DIR).join(format!("{number:010}{BACKUP_FILE_SUFFIX}"))
+impl fmt::Display for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.bucket {
+            Some(bucket) => f.write_str(bucket.url()),
+            None => write!(f, "{}", self.root.display()),
+        }
     }
 }
 
-/// Returns the backup format version for a cluster's storage format level. Each level has its own version, so that a
-/// release refuses a backup whose segments it cannot read.
-const fn format_version_for_level(level: Level) -> u32 {
-    level.0 as u32 + 1
+impl StoredFile {
+    /// Returns the file's size in bytes.
+    pub fn size(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+}
+
+impl Read for StoredFile {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.file.read_at(buffer, self.offset)?;
+        self.offset += read as u64;
+        Ok(read)
+    }
+}
+
+/// Returns the path, within a store, of one shard's entries file.
+pub fn entries_path(save: u64, shard: ShardId) -> String {
+    format!("{LOG_ENTRIES_DIR}/{save:010}/{:05}.entries", shard.0)
+}
+
+fn backup_file_path(number: u64) -> String {
+    format!("{BACKUP_METADATA_DIR}/{number:010}{BACKUP_FILE_SUFFIX}")
+}
+
+/// Returns the backup numbers of the file names that end in `suffix`.
+fn numbers_in(names: &[String], suffix: &str) -> impl Iterator<Item = u64> {
+    names.iter().filter_map(move |name| name.strip_suffix(suffix)?.parse().ok())
 }
 
 /// The format version, which is parsed before the rest of a backup file.
 #[derive(Deserialize)]
 struct FormatVersionField {
     backup: u32,
-}
-
-impl Save {
-    /// Builds a backup from the manifests of a consistent snapshot.
-    pub fn new(number: u64, made: String, history: HistoryId, dev: bool, sets: &[Arc<SegmentSet>]) -> Save {
-        let shard = |set: &Arc<SegmentSet>| {
-            let manifest = set.manifest();
-            SavedShard {
-                shard: manifest.shard().0,
-                upto_index: manifest.checkpoint().map_or(0, |checkpoint| checkpoint.seal.index.0),
-                log_time_ms: manifest.segments().last().map_or(0, |info| info.log_time.0),
-                manifest: BASE64.encode(manifest.to_bytes()),
-                entries: None,
-            }
-        };
-        let history = format!("{:032x}", history.0);
-        let shards = sets.iter().map(shard).collect();
-        let level = sets.iter().map(|set| sealed_level_of(set).unwrap_or(Level::NEWEST)).max().unwrap_or_default();
-        Save { backup: format_version_for_level(level), save: number, made, history, dev, since: None, shards }
-    }
-
-    /// Returns the log time of the backup's newest entry.
-    pub fn log_time_ms(&self) -> u64 {
-        self.shards.iter().map(|shard| shard.log_time_ms).max().unwrap_or(0)
-    }
-
-    /// Returns the log time of the backup's least advanced shard. Every shard has reached at least this time.
-    pub fn common_log_time_ms(&self) -> u64 {
-        self.shards.iter().map(|shard| shard.log_time_ms).min().unwrap_or(0)
-    }
-
-    /// Parses the history id.
-    pub fn history_id(&self) -> anyhow::Result<HistoryId> {
-        let history = u128::from_str_radix(&self.history, 16);
-        history.map(HistoryId).with_context(|| format!("{:?} is not a history id", self.history))
-    }
-
-    /// Returns the paths of the backup's segment files, relative to the backup directory.
-    pub fn files(&self) -> anyhow::Result<Vec<String>> {
-        let mut files = Vec::new();
-        for shard in &self.shards {
-            files.extend(shard.manifest()?.segments().iter().map(|info| info.path()));
-        }
-        Ok(files)
-    }
-}
-
-impl SavedShard {
-    /// Decodes the shard's manifest.
-    pub fn manifest(&self) -> anyhow::Result<Manifest> {
-        let bytes = BASE64.decode(&self.manifest).with_context(|| format!("manifest of shard {}", self.shard))?;
-        let shard = ShardId(self.shard);
-        Ok(Manifest::from_bytes(&Manifest::path(shard), shard, &bytes)?)
-    }
 }
 
 fn remove_dir(dir: &Path) -> anyhow::Result<()> {
@@ -310,11 +312,13 @@ fn remove_dir(dir: &Path) -> anyhow::Result<()> {
     }
 }
 
-fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
-    if fs::metadata(path)?.len() > BACKUP_FILE_BYTES_MAX {
+fn read_bounded(mut file: StoredFile) -> io::Result<Vec<u8>> {
+    if file.size()? > BACKUP_FILE_BYTES_MAX {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "the file is too large to be a backup file"));
     }
-    fs::read(path)
+    let mut bytes = Vec::new();
+    file.read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 /// Fsyncs a directory, making its file names durable.

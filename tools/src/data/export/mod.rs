@@ -126,6 +126,9 @@ fn export_native(args: Args, globals: &Globals) -> Outcome {
             "--conversation requires --format jsonl, because a segment holds many conversations".into(),
         ));
     }
+    if backup::bucket::as_url(&args.out).is_some() {
+        return Err(Failure::Usage("--out must be a directory; `skein backup save` writes to an S3 store".into()));
+    }
     let link = args.admin.data_dir.clone().filter(|_| args.link);
     let store = Store::at(&args.out);
     let saved = backup::save(&store, &args.admin, link, RestorePoints::None, args.timeout, globals)?;
