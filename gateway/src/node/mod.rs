@@ -66,6 +66,7 @@ mod http_server;
 mod ipconf;
 mod keys;
 mod level;
+mod lost_majority;
 mod media;
 mod membership;
 mod memory;
@@ -86,6 +87,7 @@ mod webhooks;
 pub use bootstrap::found_cluster;
 pub use error::StartError;
 pub use keys::{FileReport, check_files, create_dev_keys, create_keys, inspect_files};
+pub use lost_majority::Survivor;
 pub use membership::convert_to_cluster;
 pub use peer_address::peer_address_mismatch;
 pub use providers::{open_provider, open_providers};
@@ -180,6 +182,7 @@ impl Node {
         let config = plan.effective();
         let now = humantime::format_rfc3339_seconds(std::time::SystemTime::now()).to_string();
         let lock = DataDir::lock(&config.data_dir, &owner_of_this_process(config.listen, &now))?;
+        lost_majority::require_no_unfinished_recovery(&config.data_dir)?;
         // Check the dev mode setting and the key files before creating the node's identity, so that nothing is created
         // for a node that will not start.
         match lock.known_identity()? {

@@ -2,6 +2,7 @@
 
 mod ca;
 mod init;
+mod recover;
 mod status;
 mod transfer;
 mod upgrade;
@@ -57,6 +58,15 @@ Examples:
 After the upgrade, older releases refuse the data and there is no rollback. If the upgrade is interrupted, run
 it again. The exit code is 3 if it is refused. See docs/operations/upgrade.md for all steps.")]
     Upgrade(upgrade::Args),
+    /// Last resort after a lost majority: make one stopped node a new cluster, which may lose acknowledged data
+    #[command(after_help = "\
+Examples:
+  skein cluster recover --config skein.toml --dry-run  # on each surviving node, to find the newest logs
+  skein cluster recover --config skein.toml            # on that node only
+
+The command states what may be lost, and asks for a typed confirmation. If it is interrupted, run it again.
+See docs/operations/lost-majority.md for all steps.")]
+    Recover(recover::Args),
 }
 
 /// Runs `skein cluster`.
@@ -65,6 +75,7 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
     match args.command {
         Command::Ca(args) => ca::run(args, &mut printer),
         Command::Init(args) => init::run(args, &mut printer),
+        Command::Recover(args) => recover::run(args, &mut printer),
         Command::Status(args) => block_on(status::run(args, globals, &mut printer)),
         Command::Transfer(args) => block_on(transfer::run(args, globals, &mut printer)),
         Command::Upgrade(args) => block_on(upgrade::run(args, globals, &mut printer)),

@@ -1,0 +1,167 @@
+//! The last resort after a cluster has lost its majority: makes one stopped survivor the only node of a new cluster.
+//!
+//! ```text
+//! recovery.toml --> logs sealed, new history --> old journal and map removed --> new journal, cluster.toml, node.toml
+//!       '------------------------------- removed last ---------------------------------------------------------'
+//! ```
+//!
+//! Invariants:
+//!
+//! - The new cluster has a new history id, so it refuses the old nodes and they refuse it.
+//! - No node starts while `recovery.toml` exists. That file fixes the new history id and key, so an interrupted recovery
+//!   continues where it stopped.
+//! - The old journal is removed only after all its entries are in segments.
+
+use std::fs::File;
+use std::path::Path;
+
+use logstore::id::{HistoryId, ShardId};
+use logstore::io::{private, volume};
+use sequencer::ClusterNode;
+use sequencer::restore::survivor::{self, SurvivorReport};
+use sequencer::restore::{bootstrap, new_history::NewHistory};
+use serde::{Deserialize, Serialize};
+
+use super::bootstrap::own_address;
+use super::checks::{check, require_matching_dev_mode};
+use super::cluster_file::ClusterFile;
+use super::data_dir::{
+    DataDir, DataDirError, HeldDataDir, Identity, io, new_history, owner_of_this_process, write_synced,
+};
+use super::error::{StartError, from_sequencer};
+use crate::config::Config;
+
+const RECOVERY_FILE: &str = "recovery.toml";
+const RECOVERY_FILE_BYTES_MAX: u64 = 64 << 10;
+/// The file in which a node remembers the current members of its cluster.
+const PEERS_FILE: &str = "peers.toml";
+
+/// A stopped node of a cluster that has lost its majority. No node can start in its directory while this value exists.
+#[derive(Debug)]
+pub struct Survivor {
+    config: Config,
+    held: HeldDataDir,
+}
+
+/// The contents of `recovery.toml`.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RecoveryFile {
+    history: String,
+    key: String,
+}
+
+impl Survivor {
+    /// Opens the configured data directory for reading. Changes nothing.
+    pub fn open(config: &Config) -> Result<Survivor, StartError> {
+        check(config)?;
+        own_address(config)?;
+        let held = HeldDataDir::hold(&config.data_dir)?;
+        require_matching_dev_mode(config, held.identity())?;
+        if held.identity().key.is_none() {
+            let what = format!("{} belongs to a standalone node, which needs no majority", config.data_dir.display());
+            return Err(StartError::new(what, "start it with: skein server"));
+        }
+        Ok(Survivor { config: config.clone(), held })
+    }
+
+    /// The node's identity in the old cluster.
+    pub fn identity(&self) -> &Identity {
+        self.held.identity()
+    }
+
+    /// Whether a recovery was begun and not finished. Only [`Survivor::recover`] is of use then.
+    pub fn is_interrupted(&self) -> bool {
+        self.config.data_dir.join(RECOVERY_FILE).exists()
+    }
+
+    /// Rehearses the recovery in memory, and reports where the logs end and what would be repaired. Reads files.
+    pub fn inspect(&self) -> Result<SurvivorReport, StartError> {
+        let dir = &self.config.data_dir;
+        survivor::inspect(&logstore::io::read_only(dir)).map_err(|error| {
+            let what = format!("cannot recover from {}: {error}", dir.display());
+            StartError::new(what, "nothing was changed")
+        })
+    }
+
+    /// Makes this node the only node of a new cluster, with the same node id. Whatever only the other nodes had is
+    /// lost. Call [`Survivor::inspect`] first, because a failure leaves a directory in which no node starts.
+    pub fn recover(self, now: &str) -> Result<ClusterFile, StartError> {
+        let Survivor { config, held } = self;
+        let old = held.identity().clone();
+        drop(held);
+        let lock = DataDir::lock(&config.data_dir, &owner_of_this_process(config.listen, now))?;
+        let dir = lock.path();
+        if lock.known_identity()?.as_ref() != Some(&old) {
+            return Err(StartError::new(format!("another process has changed {}", dir.display()), "try again"));
+        }
+        let (history, key) = load_or_create_recovery_file(dir)?;
+        let recovered = survivor::recover(&logstore::io::real(dir), history, old.node);
+        let recovered = recovered.map_err(|error| from_sequencer(error, dir))?;
+        remove_old_cluster_state(dir)?;
+        create_journal(&config, &old, &recovered)?;
+        let own = ClusterNode { node: old.node, address: own_address(&config)?, key };
+        let file = ClusterFile { cluster: history, shards: recovered.planted.len() as u16, nodes: vec![own] };
+        file.write(dir)?;
+        let restored_from = if old.history == history { old.restored_from } else { Some(old.history) };
+        lock.write_identity(&Identity { history, key: Some(key), restored_from, ..old })?;
+        remove_file(&dir.join(RECOVERY_FILE))?;
+        sync_dir(dir)?;
+        Ok(file)
+    }
+}
+
+/// Refuses a data directory whose recovery was interrupted.
+pub(super) fn require_no_unfinished_recovery(dir: &Path) -> Result<(), StartError> {
+    if !dir.join(RECOVERY_FILE).exists() {
+        return Ok(());
+    }
+    let what = format!("the recovery of {} from a lost majority was interrupted", dir.display());
+    Err(StartError::new(what, "run `skein cluster recover` again"))
+}
+
+/// Returns the new cluster's history id and this node's key in it, generating them on first use.
+fn load_or_create_recovery_file(dir: &Path) -> Result<(HistoryId, u128), StartError> {
+    let path = dir.join(RECOVERY_FILE);
+    if !path.exists() {
+        let hex = |number: u128| format!("{number:032x}");
+        let file = RecoveryFile { history: hex(new_history().0), key: hex(rand::random()) };
+        let body = toml::to_string(&file).expect("the contents of recovery.toml serialize to TOML");
+        let text = format!("# `skein cluster recover` has not finished: run it again. Do not edit or remove.\n{body}");
+        write_synced(&path, text.as_bytes()).map_err(io("write", &path))?;
+    }
+    let text = skein_input::read_file(&path, RECOVERY_FILE_BYTES_MAX).map_err(io("read", &path))?;
+    let number = |text: &str| u128::from_str_radix(text, 16).ok();
+    let file = toml::from_str::<RecoveryFile>(&text).ok();
+    let parsed = file.and_then(|file| Some((HistoryId(number(&file.history)?), number(&file.key)?)));
+    let remedy = "recover from a copy of the directory, or restore a backup";
+    parsed.ok_or_else(|| StartError::new(format!("cannot parse {}", path.display()), remedy))
+}
+
+/// Removes the journal, the cluster map, the list of peers, and the state stores, which may hold erased text.
+fn remove_old_cluster_state(dir: &Path) -> Result<(), DataDirError> {
+    let (segments, journal) = (dir.join("segments"), dir.join("journal"));
+    for path in [journal.clone(), dir.join("store"), segments.join(format!("{:05}", ShardId::META.0))] {
+        volume::clear(&path).map_err(io("remove", &path))?;
+    }
+    remove_file(&dir.join(PEERS_FILE))?;
+    private::create_dir_all(&journal).map_err(io("create", &journal))?;
+    [segments.as_path(), journal.as_path(), dir].into_iter().try_for_each(sync_dir)
+}
+
+fn create_journal(config: &Config, identity: &Identity, shards: &NewHistory) -> Result<(), StartError> {
+    let options = logstore::JournalOptions { salt_seed: rand::random(), ..config.journal_options() };
+    let created = bootstrap::plant(&logstore::io::real(&config.data_dir), options, identity.node, &shards.planted);
+    created.map_err(|error| from_sequencer(error, &config.data_dir))
+}
+
+fn remove_file(path: &Path) -> Result<(), DataDirError> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(io("remove", path)(error)),
+        _ => Ok(()),
+    }
+}
+
+fn sync_dir(dir: &Path) -> Result<(), DataDirError> {
+    File::open(dir).and_then(|dir| dir.sync_all()).map_err(io("sync", dir))
+}
