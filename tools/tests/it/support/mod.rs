@@ -1,6 +1,9 @@
 //! Shared test code: a node or a cluster to run commands against, generated input, and a search of data files.
 
+pub mod chat_checks;
 pub mod long_export;
+pub mod manual;
+pub mod minio;
 pub mod polling;
 pub mod search;
 pub mod test_node;
