@@ -14,7 +14,7 @@
 //! | `in_process`, `remote` | the two implementations of [`Core`] |
 //! | `ipconf` | the list of gateways that clients may connect to |
 //! | `link` | the protocol between a gateway process and a core process |
-//! | `request_id` | the id that connects a request's log events in both processes |
+//! | `request_id`, `trace_context` | what connects a request's log events and spans in both processes |
 //!
 //! Invariant: nothing here imports `edge`. Handlers see a [`Caller`], never a connection or a session.
 
@@ -30,6 +30,7 @@ pub(crate) mod local;
 mod missed;
 pub(crate) mod remote;
 mod request_id;
+mod trace_context;
 
 pub(crate) use self::core::{Answer, Core, Positions, SubscribeError, merge_refusals};
 pub(crate) use caller::{Caller, SESSION_CHECK_BODY};

@@ -35,19 +35,19 @@ impl RequestId {
         CURRENT_NUMBER.try_with(|number| *number).unwrap_or(0)
     }
 
-    /// Calls `work` as part of this request. Opens no span, so it is cheap enough for sends.
-    pub(crate) fn scope<T>(self, work: impl FnOnce() -> T) -> T {
-        CURRENT_NUMBER.sync_scope(self.number, work)
+    /// Calls `work` as part of this request.
+    pub(crate) fn scope<T>(self, span: &Span, work: impl FnOnce() -> T) -> T {
+        span.in_scope(|| CURRENT_NUMBER.sync_scope(self.number, work))
     }
 
-    /// Awaits `answering` in this request's span, and logs its outcome.
-    pub(crate) async fn trace(self, operation: Operation, answering: impl Future<Output = Answer>) -> Answer {
+    /// Awaits `answering` as part of this request, and logs its outcome.
+    pub(crate) async fn trace(self, span: Span, answering: impl Future<Output = Answer>) -> Answer {
         let logged = async move {
             let answer = answering.await;
             log_outcome(answer.as_ref().err());
             answer
         };
-        CURRENT_NUMBER.scope(self.number, logged).instrument(self.span(operation)).await
+        CURRENT_NUMBER.scope(self.number, logged).instrument(span).await
     }
 
     /// Logs the outcome of a request that was answered outside [`RequestId::trace`].
@@ -58,12 +58,18 @@ impl RequestId {
     }
 
     /// Logs the outcome of a send request: that of its first refused message, if there is one.
-    pub(crate) fn log_send(self, outcomes: &[SendOutcome]) {
-        self.log(Operation::Send, outcomes.iter().find_map(|outcome| outcome.as_ref().err()));
+    pub(crate) fn log_send(self, span: Span, outcomes: &[SendOutcome]) {
+        let error = outcomes.iter().find_map(|outcome| outcome.as_ref().err());
+        if span.is_none() { self.log(Operation::Send, error) } else { span.in_scope(|| log_outcome(error)) }
     }
 
-    /// The span has the highest level, so that an event carries the id whatever `log.level` is.
-    fn span(self, operation: Operation) -> Span {
+    /// The span of a send request. Sends are most of the load, so they have one only in a build that exports traces.
+    pub(crate) fn send_span(self) -> Span {
+        if cfg!(feature = "otlp") { self.span(Operation::Send) } else { Span::none() }
+    }
+
+    /// The request's span. It has the highest level, so that an event carries the id whatever `log.level` is.
+    pub(crate) fn span(self, operation: Operation) -> Span {
         tracing::error_span!("request", request_id = %self, operation = operation.name())
     }
 }

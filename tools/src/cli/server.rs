@@ -16,6 +16,8 @@ use crate::common::open_files;
 
 mod logging;
 mod reload;
+#[cfg(feature = "otlp")]
+mod traces;
 mod web_client;
 
 /// Arguments of `skein server`.

@@ -32,6 +32,7 @@ use super::{
     READS_METHOD_PATH, SENDS_METHOD_PATH, entry, status_report, transport,
 };
 use crate::auth::{PublicKeys, Role, TOKEN_PROOF_BYTES};
+use crate::backend::trace_context::current_traceparent;
 use crate::backend::{Answer, Caller, ConnectionHandle, GatewayHandle, Missed, Positions, RequestId};
 use crate::wire::convert as wire;
 use crate::wire::operation::Operation;
@@ -240,6 +241,7 @@ impl CoreLink {
             connection: caller.connection.0,
             proof: credential.clone(),
             request_id: RequestId::current_number(),
+            traceparent: current_traceparent(),
         };
         // Receipts use a separate stream. They are frequent and stay in flight while the core node batches them, so
         // they would fill a shared stream.
@@ -267,8 +269,8 @@ impl CoreLink {
         let count = messages.len();
         let messages = messages.into_iter().map(convert::encode_outgoing_message).collect();
         let Sender { user, connection, proof } = sender;
-        let request_id = RequestId::current_number();
-        let send = proto::Send { sender: user.0, origin: connection.0, messages, proof, request_id };
+        let (request_id, traceparent) = (RequestId::current_number(), current_traceparent());
+        let send = proto::Send { sender: user.0, origin: connection.0, messages, proof, request_id, traceparent };
         let reply = move |answer: Result<answer::What, Unanswered>| done(send_outcomes_from_response(answer, count));
         self.sends.enqueue_request(question::What::Send(send), Box::new(reply));
     }

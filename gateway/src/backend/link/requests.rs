@@ -20,6 +20,7 @@ use super::proto::{self, answer, question};
 use super::server::{RequestGuard, ServerState, refusal_response};
 use crate::auth::{Claims, TOKEN_PROOF_BYTES, Throttle};
 use crate::backend::local::LocalCore;
+use crate::backend::trace_context::set_parent;
 use crate::backend::{Caller, Core, Missed, RequestId, SubscribeError, merge_refusals};
 use crate::wire::convert as wire;
 use crate::wire::operation::{Operation, Who};
@@ -109,9 +110,11 @@ impl RequestHandler {
         self.followed.senders.lock().insert(origin);
         let (reply, replied) = oneshot::channel();
         let id = RequestId { connection: origin, number: send.request_id };
+        let span = id.send_span();
+        set_parent(&span, &send.traceparent);
         let done = move |outcomes: Vec<SendOutcome>| {
             let outcomes = merge_refusals(outcomes, refusals);
-            id.log_send(&outcomes);
+            id.log_send(span, &outcomes);
             drop(reply.send(outcomes));
         };
         if messages.is_empty() {
@@ -307,7 +310,9 @@ fn run_operation(
         return ready(what(answer)).boxed();
     }
     // Run the operation on a separate task, so that it makes progress even while the gateway is not reading responses.
-    let answering = id.trace(operation, core.answer(caller, operation, body));
+    let span = id.span(operation);
+    set_parent(&span, &ask.traceparent);
+    let answering = id.trace(span, core.answer(caller, operation, body));
     let answering = tokio::spawn(tokio::time::timeout(ANSWER_WITHIN, answering));
     let late =
         || RequestError::later(Code::Timeout, "the request timed out; its outcome is unknown", ANSWER_WITHIN / 10);

@@ -92,7 +92,7 @@ fn spawn(
     let (gateway, client) = (Arc::clone(gateway), connection.client().cloned());
     let (id, began) = (RequestId { connection: connection.id(), number: header.request_id }, Instant::now());
     tokio::spawn(async move {
-        let result = id.trace(operation, answer_within_limits(operation, answering)).await;
+        let result = id.trace(id.span(operation), answer_within_limits(operation, answering)).await;
         gateway.metrics().record_request(operation, began.elapsed());
         if let Some(client) = client.filter(|_| result.is_ok() && operation.about().who == Who::Anybody) {
             client.restart_hello_timeout(Instant::now());

@@ -11,6 +11,7 @@ use fanout::service::{Outgoing, SendOutcome, check_count, check_message};
 use fanout::{Code, RequestError};
 use logstore::id::UserId;
 use parking_lot::Mutex;
+use tracing::Span;
 
 use super::resend::{Actions, Batch, Request, Resends, ScheduledResend};
 use crate::backend::{Caller, RequestId, merge_refusals};
@@ -50,6 +51,7 @@ struct PendingSend {
     began: Instant,
     /// Whether the request's latency is reported to the overload detector.
     is_sampled: bool,
+    span: Span,
 }
 
 impl ConnectionSendState {
@@ -80,7 +82,8 @@ impl ConnectionSendState {
             placed.map_err(|fault| refused.push((position - 1, fault))).is_ok()
         });
         let number = self.register_send(header, request.want_accepted.then_some(count - refused.len()));
-        let sending = PendingSend { header, body, refused, number, in_flight, began, is_sampled };
+        let span = self.request_id(header).send_span();
+        let sending = PendingSend { header, body, refused, number, in_flight, began, is_sampled, span: span.clone() };
         if request.messages.is_empty() {
             drop(resends);
             self.answer(sending, Vec::new());
@@ -88,7 +91,7 @@ impl ConnectionSendState {
             let number = resends.begin(sending, &mut request.messages);
             drop(resends);
             let batch = Batch { number, messages: request.messages };
-            self.request_id(header).scope(|| self.forward_batch(caller.user, batch));
+            self.request_id(header).scope(&span, || self.forward_batch(caller.user, batch));
         }
         self.execute_actions(given_up);
         Ok(())
@@ -147,14 +150,14 @@ impl ConnectionSendState {
     }
 
     fn answer(&self, sending: PendingSend, outcomes: Vec<SendOutcome>) {
-        let PendingSend { header, refused, number, in_flight, began, is_sampled, .. } = sending;
+        let PendingSend { header, refused, number, in_flight, began, is_sampled, span, .. } = sending;
         let now = Instant::now();
         if is_sampled {
             self.gateway.limiter().overload.observe(&outcomes, began, now);
         }
         let outcomes = if refused.is_empty() { outcomes } else { merge_refusals(outcomes, refused) };
         self.gateway.metrics().record_send(&outcomes, now.saturating_duration_since(began));
-        self.request_id(header).log_send(&outcomes);
+        self.request_id(header).log_send(span, &outcomes);
         let outcomes = to_client_outcomes(outcomes);
         #[cfg(feature = "plants")]
         let outcomes = restore_outcome_order(outcomes);

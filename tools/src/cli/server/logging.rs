@@ -43,8 +43,10 @@ pub fn start(config: &Config) -> anyhow::Result<LogLevel> {
     } else {
         lines.json().flatten_event(true).with_span_list(false).map_event_format(EscapedJson).boxed()
     };
-    let started = tracing_subscriber::registry().with(filter).with(lines).try_init();
-    started.map_err(|error| anyhow!("cannot start logging: {error}"))?;
+    let subscriber = tracing_subscriber::registry().with(filter).with(lines);
+    #[cfg(feature = "otlp")]
+    let subscriber = subscriber.with(super::traces::layer()?);
+    subscriber.try_init().map_err(|error| anyhow!("cannot start logging: {error}"))?;
     Ok(LogLevel(handle))
 }
 
