@@ -174,7 +174,7 @@ impl EntryChain {
     /// Iterates over the entries of all files in order.
     pub fn entries<'a>(&'a self) -> EntryRun<'a, anyhow::Error> {
         let file =
-            |(path, after, upto): &'a (String, LogIndex, LogIndex)| -> Box<dyn Iterator<Item = anyhow::Result<Entry>>> {
+            move |(path, after, upto): &'a (String, LogIndex, LogIndex)| -> Box<dyn Iterator<Item = anyhow::Result<Entry>>> {
                 let head = EntriesHead { shard: self.shard, history: self.history, after: *after, upto: *upto };
                 let name = move || format!("{}/{path}", self.store);
                 match open_entries_file(&self.store, path, head) {
