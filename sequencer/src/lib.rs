@@ -16,7 +16,7 @@
 //! | [`state::ShardState`] | The state machine: a pure function of the log |
 //! | [`Peering`] | What a node needs to run its shards in a cluster |
 //!
-//! [`restore`] works on a data directory before a node starts on it. [`Simulation`] is the deterministic executor on
+//! [`cluster`] has the cluster map and the changes to its nodes. [`restore`] works on a data directory before a node starts on it. [`Simulation`] is the deterministic executor on
 //! which the tests run whole clusters from a seed.
 //!
 //! # Example
@@ -72,6 +72,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod clock;
+pub mod cluster;
 mod codec;
 mod command;
 mod effect_gate;
@@ -97,7 +98,7 @@ pub use clock::{Clock, SystemClock};
 pub use codec::Malformed;
 pub use command::{
     AccountSeed, BackendStep, Batch, BatchBuilder, Befriended, BotStep, Command, ContactChange, CountReactions,
-    CursorMove, Edit, Effect, Follow, GroupChange, GroupEdit, Import, ImportedRecord, MediaStep, People, Personal,
+    CursorMove, Edit, Effect, Follow, GroupChange, GroupEdit, Import, ImportedRecord, MapStep, MediaStep, People, Personal,
     PersonalChange, React, Recall, Redaction, Send, Sessions, TokenChange, TokenHeld, TokenOf, Woken, encoded_len,
 };
 /// The former name of [`ProposalError`].
@@ -135,7 +136,7 @@ pub use shard::ConsistentSnapshot as Cut;
 /// The former name of [`MemberScan`].
 pub use shard::MemberScan as Survey;
 pub use shard::{
-    AccountIds, CacheLimit, CompactPlan, ConsistentSnapshot, MemberScan, MemoryBudget, MemoryUsage, Pause,
+    AccountIds, CacheLimit, CompactPlan, ConsistentSnapshot, MemberOptions, MemberScan, MemoryBudget, MemoryUsage, Pause,
     PendingReplica, Pressure, Record, Sequencer, SequencerOptions, Shard, ShardStatus, Startup,
 };
 pub use skein_model::{

@@ -22,6 +22,7 @@ mod account;
 mod backend;
 pub(crate) mod batch;
 mod bot;
+mod cluster;
 mod contact;
 mod effect;
 mod follower;
@@ -43,6 +44,7 @@ pub use account::{AccountSeed, People, Sessions};
 pub use backend::BackendStep;
 pub use batch::{Batch, BatchBuilder, encoded_len};
 pub use bot::BotStep;
+pub use cluster::MapStep;
 pub use contact::{Befriended, ContactChange};
 pub use effect::Effect;
 pub use follower::{Follow, Woken};
@@ -283,6 +285,8 @@ pub enum Command {
     Bot(Box<BotStep>),
     /// A command of the backend API.
     Backend(Box<BackendStep>),
+    /// A change to the cluster map.
+    Map(Box<MapStep>),
 }
 
 layouts! {
@@ -328,6 +332,7 @@ layouts! {
     nested GroupChange(GroupChange);
     nested GroupEdit(Box<GroupEdit>);
     nested Import(Box<Import>);
+    nested Map(Box<MapStep>);
     nested Media(Box<MediaStep>);
     nested People(Box<People>);
     nested Token(Box<TokenChange>);

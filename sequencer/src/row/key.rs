@@ -67,6 +67,8 @@ pub enum Key {
     /// The key of a row that tells compaction to drop a copy of an erased user's text. The row exists only in segment
     /// files.
     Redacted(Box<Redacted>),
+    /// The cluster map. Only the meta shard has this row.
+    ClusterMap,
 }
 
 impl Key {

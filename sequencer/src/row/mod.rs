@@ -7,6 +7,7 @@ mod account;
 mod audit;
 mod backend;
 mod bot;
+mod cluster;
 pub(crate) mod codec;
 mod contact;
 mod conversation;
@@ -24,6 +25,7 @@ pub use account::{NameRow, PhcMark, SessionRow, UserRow};
 pub use audit::AuditLog;
 pub use backend::{Broadcast, BroadcastPosition, SYSTEM_SIGNAL_NAME, SYSTEM_USER, ServiceKey};
 pub use bot::{Bot, BotKey, Bots};
+pub use cluster::{ClusterMap, MediaDisposition, NodeRecord, NodeState, RemovedNode};
 pub use contact::{Peer, RelationRow};
 pub use conversation::upkeep::{Floor, Importing, Recalled, Upkeep};
 pub use conversation::{ConversationRow, DirectRow, GroupRow};
@@ -50,6 +52,7 @@ pub use shard::unfinished::{Begun, Unfinished};
 pub use shard::{EndedGeneration, Figures, ShardRow};
 
 pub(crate) use account::is_valid_user_id;
+pub(crate) use cluster::{Plan, Removal, Successor};
 pub(crate) use message::changes::user_reactions_row_key;
 pub(crate) use message::key::MessageKey;
 

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `account` | Names, accounts, sessions, profiles, and the redactions that follow an erasure |
 //! | `bot` | Bots and their API keys |
+//! | `cluster` | The cluster map, in the meta shard |
 //! | `contact` | Friendships |
 //! | `conversation` | Opening a 1:1; message lifetimes |
 //! | `group` | Membership changes, settings, links and pins |
@@ -23,6 +24,7 @@ mod account;
 mod audit;
 mod backend;
 mod bot;
+mod cluster;
 mod contact;
 mod conversation;
 pub(crate) mod engine;
@@ -40,6 +42,7 @@ use logstore::id::{
     BodyHash, Bucket, ClientMsgId, ConversationId, HistoryId, LogIndex, MediaId, SeqId, ShardId, TimeMs, UserId,
 };
 
+use crate::row::ClusterMap;
 use crate::table::Table;
 use crate::{Effect, Level, Stored};
 
@@ -109,6 +112,8 @@ pub struct ShardState {
     /// The positions of the log's consumers (push notifications and webhooks). `None` if there has never been one, in
     /// which case no row for them is written to segments.
     followers: Option<Followers>,
+    /// The cluster map. Only the meta shard has one.
+    cluster_map: Option<Arc<ClusterMap>>,
     /// The redactions (removals of copies of an erased user's text) that have been recorded since the last `Seal`
     /// command.
     redactions: UnsealedRedactions,
@@ -160,6 +165,7 @@ impl ShardState {
             figures: Figures::default(),
             facts: ClusterMetadata::default(),
             followers: None,
+            cluster_map: None,
             redactions: UnsealedRedactions::new(),
             unsealed_bytes: 0,
             at_seals: VecDeque::new(),

@@ -28,6 +28,7 @@
 //!        22 uploads        user u64
 //!        33 lifetimes      conversation u128
 //!        34 redacted       see `redaction.rs`
+//!        35 cluster map    none
 //! ```
 //!
 //! Invariants: keys sort as bytes exactly as they sort as [`Key`]s, so a conversation's members are adjacent. Decoding
@@ -63,13 +64,14 @@ const TABLE_MEDIA: u8 = 21;
 const TABLE_UPLOADS: u8 = 22;
 const TABLE_MESSAGE_LIFETIMES: u8 = 33;
 pub(super) const TABLE_REDACTED: u8 = 34;
+const TABLE_CLUSTER_MAP: u8 = 35;
 
 /// Maximum encoded length of any key except a name.
 const KEY_LEN_MAX: usize = 1 + 2 + 16 + 8;
 
 impl Key {
     /// Key prefixes of the rows that are always in memory.
-    pub(crate) const IN_MEMORY_KEY_PREFIXES: [[u8; 1]; 7] = [
+    pub(crate) const IN_MEMORY_KEY_PREFIXES: [[u8; 1]; 8] = [
         [TABLE_OUTBOX],
         [TABLE_OUTBOX_PAGE],
         [TABLE_INBOX],
@@ -77,6 +79,7 @@ impl Key {
         [TABLE_COUNTERS],
         [TABLE_CLUSTER_METADATA],
         [TABLE_FOLLOWERS],
+        [TABLE_CLUSTER_MAP],
     ];
 
     /// Key prefixes of the rows that track the delivery of messages between shards (effects).
@@ -148,6 +151,7 @@ impl Key {
                 out.put_u8(TABLE_PUSH_TOKENS);
                 out.put_u128(place.0);
             }
+            Key::ClusterMap => out.put_u8(TABLE_CLUSTER_MAP),
             Key::Followers => out.put_u8(TABLE_FOLLOWERS),
             Key::Changes(conversation, page) => {
                 out.put_u8(TABLE_EDITS_AND_REACTIONS);
@@ -224,6 +228,7 @@ impl Key {
             TABLE_COUNTERS => Key::Figures,
             TABLE_CLUSTER_METADATA => Key::Facts,
             TABLE_PUSH_TOKENS => Key::PushTokens(read_conversation_id(&mut f)?),
+            TABLE_CLUSTER_MAP => Key::ClusterMap,
             TABLE_FOLLOWERS => Key::Followers,
             TABLE_EDITS_AND_REACTIONS => {
                 Key::Changes(read_conversation_id(&mut f)?, f.array("a page").map(u64::from_be_bytes)?)

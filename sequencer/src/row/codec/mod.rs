@@ -3,6 +3,7 @@
 
 mod account;
 mod bot;
+mod cluster;
 mod contact;
 mod conversation;
 mod group;

@@ -169,6 +169,7 @@ impl ShardState {
             Command::Follow(change) => self.update_log_follower(change, out.index),
             Command::Media(step) => self.apply_media_command(*step),
             Command::Bot(step) => self.apply_bot_command(*step, out),
+            Command::Map(step) => self.apply_map_command(*step),
             Command::Backend(step) => self.apply_backend_command(*step, out),
         };
         done.unwrap_or_else(Outcome::Refused)

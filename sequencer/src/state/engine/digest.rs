@@ -70,6 +70,9 @@ impl ShardState {
         if self.facts.was_ever_set() {
             self.facts.hash(&mut own);
         }
+        if let Some(map) = &self.cluster_map {
+            map.hash(&mut own);
+        }
         if let Some(followers) = &self.followers {
             followers.hash(&mut own);
         }

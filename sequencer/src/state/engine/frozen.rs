@@ -14,7 +14,7 @@ use logstore::id::{ConversationId, LogIndex, MediaId, SeqId, ShardId, TimeMs, Us
 use super::member_index::Layer;
 use crate::row::codec::StateRow;
 use crate::row::{
-    ChangesRow, ClusterMetadata, ConversationRow, ErasedRow, Figures, Followers, InboxRow, Key, MediaRow, MemberRow,
+    ChangesRow, ClusterMap, ClusterMetadata, ConversationRow, ErasedRow, Figures, Followers, InboxRow, Key, MediaRow, MemberRow,
     NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ShardRow, UploadsRow, UserRow,
 };
 use crate::state::engine::row::Row;
@@ -38,6 +38,7 @@ pub(in crate::state) struct NonTableStateSnapshot {
     figures: Figures,
     facts: ClusterMetadata,
     followers: Option<Followers>,
+    cluster_map: Option<Arc<ClusterMap>>,
     redactions: UnsealedRedactions,
 }
 
@@ -113,7 +114,8 @@ impl FrozenGeneration {
         let redactions = redactions.map(|(note, index)| {
             (Key::Redacted(Box::new(note.clone())).encode(), Some(Row::Redacted(*index).encode()))
         });
-        let notes = lifetimes.chain(redactions);
+        let map = self.at.cluster_map.as_deref().map(|map| (Key::ClusterMap.encode(), Some(map.encode())));
+        let notes = lifetimes.chain(redactions).chain(map);
         ids.chain(heads).chain(pages).chain(own).chain(changed).chain(woken).chain(files).chain(notes)
     }
 
@@ -246,9 +248,9 @@ impl ShardState {
     pub(in crate::state) fn capture_state_at_seal(&mut self) {
         let heads = self.outboxes.rows_written_since_freeze().filter_map(|(to, _, before)| Some((*to, before?.head())));
         let (row, figures, facts) = (self.shard_row(), self.figures, self.facts.clone());
-        let followers = self.followers.clone();
+        let (followers, cluster_map) = (self.followers.clone(), self.cluster_map.clone());
         let redactions = std::mem::take(&mut self.redactions);
-        let at = NonTableStateSnapshot { outboxes_before: heads.collect(), row, figures, facts, followers, redactions };
+        let at = NonTableStateSnapshot { outboxes_before: heads.collect(), row, figures, facts, followers, cluster_map, redactions };
         self.at_seals.push_back(Arc::new(at));
         while self.at_seals.len() > self.frozen_layers_to_keep() {
             self.at_seals.pop_front();

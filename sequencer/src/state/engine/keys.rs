@@ -111,6 +111,7 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
         | Command::Merge { .. }
         | Command::Probe
         | Command::Tell { .. }
+        | Command::Map(_)
         | Command::Erase { .. }
         | Command::Erased { .. } => {}
     }

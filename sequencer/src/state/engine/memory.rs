@@ -137,7 +137,7 @@ impl ShardState {
             Key::Uploads(user) => self.uploads.near(user).is_some(),
             Key::Outbox(_) | Key::OutboxPage(..) | Key::Inbox(_) | Key::Shard | Key::Place(..) | Key::Figures => true,
             Key::Trimmed(..) | Key::Recalled(..) | Key::Erased(_) | Key::Facts | Key::Followers => true,
-            Key::Lifetimes(_) | Key::Redacted(_) => true,
+            Key::Lifetimes(_) | Key::Redacted(_) | Key::ClusterMap => true,
             Key::Changes(conversation, page) => self.changes.near(&(*conversation, *page)).is_some(),
             Key::Reactors(conversation, seq, part) => self.reactors.near(&(*conversation, *seq, *part)).is_some(),
         };
@@ -179,7 +179,7 @@ impl ShardState {
                 None,
             ) => {}
             (Key::Trimmed(..) | Key::Recalled(..) | Key::Erased(_) | Key::Facts | Key::Followers, None) => {}
-            (Key::Lifetimes(_) | Key::Redacted(_), None) => {}
+            (Key::Lifetimes(_) | Key::Redacted(_) | Key::ClusterMap, None) => {}
             (key, Some(row)) => panic!("the type of row {row:?} does not match key {key:?}"),
         }
     }
@@ -199,7 +199,7 @@ impl ShardState {
             Key::Uploads(user) => self.uploads.unload(user),
             Key::Outbox(_) | Key::OutboxPage(..) | Key::Inbox(_) | Key::Shard | Key::Place(..) | Key::Figures => {}
             Key::Trimmed(..) | Key::Recalled(..) | Key::Erased(_) | Key::Facts | Key::Followers => {}
-            Key::Lifetimes(_) | Key::Redacted(_) => {}
+            Key::Lifetimes(_) | Key::Redacted(_) | Key::ClusterMap => {}
         }
     }
 

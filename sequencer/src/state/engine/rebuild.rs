@@ -156,6 +156,7 @@ impl Rebuild {
             Key::Figures => self.figures.is_some(),
             Key::Facts => self.facts.is_some(),
             Key::PushTokens(place) => self.state.tokens.near(place).is_some(),
+            Key::ClusterMap => self.state.cluster_map.is_some(),
             Key::Followers => self.followers.is_some(),
             Key::Media(media) => self.state.media.near(media).is_some(),
             Key::Uploads(user) => self.state.uploads.near(user).is_some(),
@@ -202,6 +203,7 @@ impl Rebuild {
             (Key::PushTokens(place), Row::PushTokens(row)) => {
                 state.tokens.insert_into_base(place, row);
             }
+            (Key::ClusterMap, Row::ClusterMap(map)) => state.cluster_map = Some(map),
             (Key::Followers, Row::Followers(row)) => self.followers = Some(row),
             (Key::Media(media), Row::Media(row)) => {
                 state.media.insert_into_base(media, row);

@@ -11,14 +11,16 @@ use logstore::id::{
     BodyHash, Bucket, ClientMsgId, ConnectionId, ConversationId, HistoryId, LogIndex, MediaId, NodeId, Ordinal,
     SegmentOrdinal, SeqId, ServerMsgId, ShardId, TimeMs, UserId,
 };
+use sequencer::cluster::{Change, MediaDisposition, NodeState};
 use sequencer::state::{
     AccountStatus, BotKey, Changed, ConversationRow, Interval, Key, MemberRow, NameRow, News, Peer, PhcMark, Profile,
     Reaction, Reactor, RelationRow, Role, UserRow, WhoMayWrite, WhoSees,
 };
+use sequencer::store::Row;
 use sequencer::{
     AccountSeed, BackendStep, Batch, Befriended, BotStep, Command, ContactChange, CountReactions, CursorMove, Edit,
     Effect, Follow, FriendStep, GroupChange, GroupEdit, GroupEdited, GroupSet, Import, ImportId, ImportedRecord,
-    Joining, Level, LinkId, MediaAbout, MediaStep, MessageName, NewMarks, People, Personal, PersonalChange, React,
+    Joining, Level, LinkId, MapStep, MediaAbout, MediaStep, MessageName, NewMarks, People, Personal, PersonalChange, React,
     Recall, Redaction, Retention, Send, Sessions, Token, TokenChange, TokenHeld, TokenOf, UploadTerms, Woken,
     encoded_len,
 };
@@ -133,7 +135,7 @@ fn every_command_requires_its_expected_format_level() {
             26 => Level::SECOND,
             130..=132 => Level::THIRD,
             140..=142 => Level::FOURTH,
-            160 => Level::FIFTH,
+            150 | 151 | 160 => Level::FIFTH,
             60 if matches!(command, Command::Personal(Personal { what: PersonalChange::Open, .. })) => Level::THIRD,
             _ => Level::FIRST,
         };
@@ -155,6 +157,7 @@ fn all_golden_cases() -> impl Iterator<Item = GoldenCase> {
         bot_cases,
         group_cases,
         backend_cases,
+        cluster_map_cases,
         group_edit_cases,
         member_cases,
         message_cases,
@@ -308,6 +311,32 @@ fn backend_cases() -> Vec<GoldenCase> {
         (BackendStep::Audit { request: REQUEST, entry: "entry".into() }, 160, le![104u128, b"entry"]),
     ];
     steps.map(|(step, kind, fields)| (Command::Backend(Box::new(step)), kind, fields)).into()
+}
+
+/// The map's fields are private, so its case starts from the bytes of its row.
+fn cluster_map_cases() -> Vec<GoldenCase> {
+    let (first, second) = (1u64, 3u64 << 32 | 2);
+    let nodes = le![2u32, 1u64, "a:1", false, 11u128, 0u32, 4u8, 2u64, "b:1", true, 12u128, 3u32, 2u8];
+    let removed = le![2u32, 5u64, 2u8, 2u64, 6u64, 3u8];
+    let removal = le![true, 1u64, 2u8, 2u64, 1u8];
+    let plan = le![8u64, 2u32, first, second, 1u32, second, 1u32, first, 2u32, 3u16, u16::MAX];
+    let fields = le![9u64, 4u16, nodes, removed, removal, plan];
+    let row = Row::decode(&Key::ClusterMap, &le![1u8, fields]).unwrap();
+    assert_eq!((row.encode(), Key::ClusterMap.encode()), (le![1u8, fields].into(), le![35u8].into()));
+    let Row::ClusterMap(map) = row else { panic!("{row:?}") };
+    let nodes: Vec<_> = map.nodes().iter().map(|n| (n.node.0, &*n.address, n.has_moved, n.key, n.generation, n.state)).collect();
+    assert_eq!(nodes, [(1, "a:1", false, 11, 0, NodeState::Drained), (2, "b:1", true, 12, 3, NodeState::Active)]);
+    let removed: Vec<_> = map.removed().iter().map(|removed| (removed.node.0, removed.media)).collect();
+    assert_eq!(removed, [(5, MediaDisposition::Heir(NodeId(2))), (6, MediaDisposition::GivenUp)]);
+    let progress = map.progress(NodeId(1)).unwrap();
+    assert_eq!((map.version(), progress.shards_done, progress.shards, progress.voters), (9, 3, 5, vec![NodeId(2)]));
+    let change = Change::Replace { node: NodeId(1), with: Some(NodeId(2)), media: MediaDisposition::NoFiles };
+    assert_eq!(map.change_in_progress(), Some(change));
+    let steps = [
+        (MapStep::Write((*map).clone()), 150, fields),
+        (MapStep::Reached { shard: ShardId(3), plan: 8 }, 151, le![3u16, 8u64]),
+    ];
+    steps.map(|(step, kind, fields)| (Command::Map(Box::new(step)), kind, fields)).into()
 }
 
 fn group_cases() -> Vec<GoldenCase> {

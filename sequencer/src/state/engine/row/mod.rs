@@ -2,12 +2,14 @@
 
 pub(super) mod codec;
 
+use std::sync::Arc;
+
 use logstore::Lifetime;
 use logstore::id::{LogIndex, SeqId};
 
 use crate::Effect;
 use crate::row::{
-    ChangesRow, ClusterMetadata, ConversationRow, ErasedRow, Figures, Followers, InboxRow, MediaRow, MemberRow,
+    ChangesRow, ClusterMap, ClusterMetadata, ConversationRow, ErasedRow, Figures, Followers, InboxRow, MediaRow, MemberRow,
     NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ShardRow, UploadsRow, UserRow,
 };
 use crate::table::Weigh;
@@ -64,6 +66,8 @@ pub enum Row {
     /// The value of `Key::Redacted`: the index of the log entry that requested the removal of a copy of an erased
     /// user's text.
     Redacted(LogIndex),
+    /// The value of `Key::ClusterMap`. It is always in memory.
+    ClusterMap(Arc<ClusterMap>),
 }
 
 impl Row {
@@ -78,6 +82,7 @@ impl Row {
             Row::Name(_) | Row::Relation(_) | Row::Outbox(_) | Row::Inbox(_) | Row::Place | Row::Figures(_) => 0,
             Row::Facts(facts) => facts.iter().map(|(name, value)| name.len() + value.len()).sum(),
             Row::PushTokens(row) => row.heap_bytes(),
+            Row::ClusterMap(map) => size_of_val(map.nodes()) + size_of_val(map.removed()),
             Row::Followers(row) => row.0.len() * Followers::NAME_BYTES_MAX,
             Row::Changes(row) => row.heap_bytes(),
             Row::Reactors(row) => row.heap_bytes(),

@@ -1,0 +1,201 @@
+//! The changes that an operator requests, and the rules that accept or refuse them.
+//!
+//! Invariants: one change is in progress at a time. Repeating an accepted change leaves the map as it is.
+
+use std::fmt;
+
+use logstore::id::NodeId;
+
+use super::{ChangeRefused, ClusterMap, Health, MediaDisposition, NodeState, placement};
+use crate::row::{Removal, Successor};
+
+/// A change to the cluster's nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Change {
+    /// Moves a node's leaderships and clients to other nodes. The node keeps its replicas and its vote.
+    Drain {
+        /// The node.
+        node: NodeId,
+    },
+    /// Drains a node, and then takes it out of the cluster for good.
+    Remove {
+        /// The node.
+        node: NodeId,
+        /// What becomes of its media files.
+        media: MediaDisposition,
+    },
+    /// Removes a node once its replacement has caught up. If the node itself joins again with an empty disk, it keeps
+    /// its number.
+    Replace {
+        /// The node.
+        node: NodeId,
+        /// The replacement. `None` selects the next node that joins.
+        with: Option<NodeId>,
+        /// What becomes of the node's media files.
+        media: MediaDisposition,
+    },
+    /// Returns a node to service, and ends its drain, removal or replacement.
+    Cancel {
+        /// The node.
+        node: NodeId,
+    },
+}
+
+impl Change {
+    /// The node that the change is about.
+    pub fn node(&self) -> NodeId {
+        match *self {
+            Change::Drain { node } | Change::Cancel { node } => node,
+            Change::Remove { node, .. } | Change::Replace { node, .. } => node,
+        }
+    }
+}
+
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Change::Drain { node } => write!(f, "the drain of node {node}"),
+            Change::Remove { node, .. } => write!(f, "the removal of node {node}"),
+            Change::Replace { node, .. } => write!(f, "the replacement of node {node}"),
+            Change::Cancel { node } => write!(f, "the return to service of node {node}"),
+        }
+    }
+}
+
+impl ClusterMap {
+    /// The drain, removal or replacement that is in progress.
+    pub fn change_in_progress(&self) -> Option<Change> {
+        let draining = self.nodes.iter().find(|record| record.state == NodeState::Draining);
+        self.removal.map(Removal::as_change).or(draining.map(|record| Change::Drain { node: record.node }))
+    }
+}
+
+impl Removal {
+    fn as_change(self) -> Change {
+        let Removal { node, successor, media } = self;
+        match successor {
+            Successor::Nobody => Change::Remove { node, media },
+            Successor::Awaited => Change::Replace { node, with: None, media },
+            Successor::Node(with) => Change::Replace { node, with: Some(with), media },
+        }
+    }
+}
+
+/// Returns the map after `change` is accepted.
+pub(crate) fn decide(map: &ClusterMap, change: Change, health: &Health) -> Result<ClusterMap, ChangeRefused> {
+    if map.is_removed(change.node()) && matches!(change, Change::Remove { .. } | Change::Replace { .. }) {
+        return Ok(map.clone());
+    }
+    let state = state_of_member(map, change.node())?;
+    let next = match change {
+        Change::Drain { node } => drain(map, node, state, health),
+        Change::Remove { node, media } => remove(map, Removal { node, successor: Successor::Nobody, media }, health),
+        Change::Replace { node, with, media } => {
+            let successor = with.filter(|with| *with != node).map_or(Successor::Awaited, Successor::Node);
+            remove(map, Removal { node, successor, media }, health)
+        }
+        Change::Cancel { node } => cancel(map, node, state),
+    };
+    next.map(placement::replan)
+}
+
+fn drain(map: &ClusterMap, node: NodeId, state: NodeState, health: &Health) -> Result<ClusterMap, ChangeRefused> {
+    let mut next = map.clone();
+    if state.is_out_of_service() {
+        return Ok(next);
+    }
+    if state == NodeState::Joining {
+        return Err(ChangeRefused::StillJoining(node));
+    }
+    if let Some(other) = map.change_in_progress() {
+        return Err(ChangeRefused::Conflict(other));
+    }
+    next.set_state(node, NodeState::Draining);
+    check_another_voter_can_lead(&next, node, health)?;
+    Ok(next)
+}
+
+fn remove(map: &ClusterMap, removal: Removal, health: &Health) -> Result<ClusterMap, ChangeRefused> {
+    let node = removal.node;
+    if map.removal.is_some_and(|running| is_repetition(removal, running)) {
+        return Ok(map.clone());
+    }
+    if let Some(other) = map.change_in_progress().filter(|other| *other != Change::Drain { node }) {
+        return Err(ChangeRefused::Conflict(other));
+    }
+    let next = ClusterMap { removal: Some(removal), ..map.clone() };
+    let mut outcome = next.clone();
+    if let Successor::Node(with) = removal.successor {
+        check_target(map, with, health)?;
+        outcome.set_state(with, NodeState::Active);
+    }
+    if removal.successor == Successor::Awaited {
+        health.check_quorums(map, map)?;
+    } else {
+        check_cluster_survives(map, &placement::replan(outcome), node, health)?;
+    }
+    check_media(map, removal, health)?;
+    Ok(next)
+}
+
+/// Whether `requested` asks for the removal that is already running.
+fn is_repetition(requested: Removal, running: Removal) -> bool {
+    let has_got_successor = requested.successor == Successor::Awaited && running.successor != Successor::Nobody;
+    requested.node == running.node && (requested.successor == running.successor || has_got_successor)
+}
+
+fn cancel(map: &ClusterMap, node: NodeId, state: NodeState) -> Result<ClusterMap, ChangeRefused> {
+    if state == NodeState::Retiring {
+        return Err(ChangeRefused::TooLateToCancel(node));
+    }
+    let mut next = ClusterMap { removal: map.removal.filter(|removal| removal.node != node), ..map.clone() };
+    if state.is_out_of_service() {
+        next.set_state(node, NodeState::Active);
+    }
+    if next == *map { Err(ChangeRefused::NothingToCancel(node)) } else { Ok(next) }
+}
+
+/// Checks that the shards can get from the plan of `before` to that of `after`, in which `leaver` does not vote.
+fn check_cluster_survives(
+    before: &ClusterMap,
+    after: &ClusterMap,
+    leaver: NodeId,
+    health: &Health,
+) -> Result<(), ChangeRefused> {
+    if after.plan.voters.is_empty() {
+        return Err(ChangeRefused::LastNode(leaver));
+    }
+    health.check_quorums(before, after)?;
+    check_another_voter_can_lead(after, leaver, health)
+}
+
+fn check_another_voter_can_lead(map: &ClusterMap, node: NodeId, health: &Health) -> Result<(), ChangeRefused> {
+    let can_lead = |voter: NodeId| voter != node && check_target(map, voter, health).is_ok();
+    let has_leader = map.plan.voters.iter().any(|voter| can_lead(voter.node()));
+    if has_leader { Ok(()) } else { Err(ChangeRefused::NoOtherLeader(node)) }
+}
+
+fn check_media(map: &ClusterMap, removal: Removal, health: &Health) -> Result<(), ChangeRefused> {
+    match removal.media {
+        MediaDisposition::Undecided => Err(ChangeRefused::MediaUndecided(removal.node)),
+        MediaDisposition::Heir(heir) if heir == removal.node => Err(ChangeRefused::OwnHeir(heir)),
+        MediaDisposition::Heir(heir) => check_target(map, heir, health),
+        MediaDisposition::NoFiles | MediaDisposition::GivenUp => Ok(()),
+    }
+}
+
+/// Checks that `node` can take over work or data from another node.
+fn check_target(map: &ClusterMap, node: NodeId, health: &Health) -> Result<(), ChangeRefused> {
+    match state_of_member(map, node)? {
+        state if state.is_out_of_service() => Err(ChangeRefused::TargetOutOfService { node, state }),
+        _ if health.full.contains(&node) => Err(ChangeRefused::TargetFull(node)),
+        _ if !health.answering.contains(&node) => Err(ChangeRefused::TargetSilent(node)),
+        _ => Ok(()),
+    }
+}
+
+fn state_of_member(map: &ClusterMap, node: NodeId) -> Result<NodeState, ChangeRefused> {
+    let absent = if map.is_removed(node) { ChangeRefused::Removed(node) } else { ChangeRefused::UnknownNode(node) };
+    map.state_of(node).ok_or(absent)
+}

@@ -1,0 +1,81 @@
+//! The transitions between the states of a node that need no operator.
+//!
+//! ```text
+//!   Joining --> Active --> Draining --> Drained --> Retiring --> removed
+//!      |          ^-------- cancel --------'           ^
+//!      '--------------------- removal -----------------'
+//! ```
+//!
+//! A node reports by itself that it has caught up or is drained. The controller, which runs at the leader of the meta
+//! shard, makes the other transitions.
+//!
+//! Invariants: a voter is retired only after every shard has committed a membership in which it does not vote. A node
+//! is removed only after every shard has committed a membership without it.
+
+use logstore::id::{NodeId, ReplicaId};
+
+use super::plants::{Plant, is_planted};
+use super::{ClusterMap, NodeState, RemovedNode, placement};
+use crate::row::{Removal, Successor};
+
+/// The controller's next step. `is_down` tells whether a node has stopped answering, and so cannot report that it is
+/// drained.
+pub(crate) fn advance(map: &ClusterMap, is_down: impl Fn(NodeId) -> bool) -> ClusterMap {
+    let mut next = map.clone();
+    for record in &mut next.nodes {
+        if record.state == NodeState::Draining && is_down(record.node) {
+            record.state = NodeState::Drained;
+        }
+    }
+    if let Some(removal) = map.removal {
+        advance_removal(&mut next, removal);
+    }
+    placement::replan(next)
+}
+
+/// The map after the node of `replica` has reported that it finished its part of the state `finished`: it has caught
+/// up, or is drained. A report about an earlier state or generation changes nothing.
+pub(crate) fn report(map: &ClusterMap, replica: ReplicaId, finished: NodeState) -> ClusterMap {
+    let mut next = map.clone();
+    if let Some(record) = next.node_mut(replica.node()).filter(|record| record.replica() == replica) {
+        record.state = match (record.state, finished) {
+            (NodeState::Joining, NodeState::Joining) => NodeState::Active,
+            (NodeState::Draining, NodeState::Draining) => NodeState::Drained,
+            (state, _) => state,
+        };
+    }
+    placement::replan(next)
+}
+
+/// The map after the node of `replica` has reported a new address.
+pub(crate) fn change_address(map: &ClusterMap, replica: ReplicaId, address: &str) -> ClusterMap {
+    let mut next = map.clone();
+    if let Some(record) = next.node_mut(replica.node()).filter(|record| record.replica() == replica) {
+        (record.address, record.has_moved) = (address.to_owned(), true);
+    }
+    next
+}
+
+/// Every write of the map includes the plan that follows from it. So once a node is leaving, the current plan excludes
+/// it from the voters, and once it is retiring, from the replicas.
+fn advance_removal(map: &mut ClusterMap, removal: Removal) {
+    let node = removal.node;
+    let is_leaving = placement::leaver(map) == Some(node);
+    let has_new_disk = removal.successor == Successor::Node(node);
+    let is_reached = map.plan.is_reached() || is_planted(Plant::DeleteBeforeRemovalCommits);
+    match map.state_of(node) {
+        Some(NodeState::Joining) if is_leaving => map.set_state(node, NodeState::Retiring),
+        Some(NodeState::Active) if is_leaving => map.set_state(node, NodeState::Draining),
+        Some(NodeState::Active) if has_new_disk && is_reached => map.removal = None,
+        Some(NodeState::Drained) if is_leaving && is_reached => map.set_state(node, NodeState::Retiring),
+        Some(NodeState::Retiring) if is_reached => finish_removal(map, removal),
+        _ => {}
+    }
+}
+
+fn finish_removal(map: &mut ClusterMap, Removal { node, media, .. }: Removal) {
+    map.nodes.retain(|record| record.node != node);
+    map.removed.push(RemovedNode { node, media });
+    map.removed.sort_by_key(|removed| removed.node);
+    map.removal = None;
+}

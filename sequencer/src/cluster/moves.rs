@@ -1,0 +1,53 @@
+//! The next Raft membership change that brings a shard closer to the plan.
+//!
+//! Invariants: the step depends only on the plan and the shard's membership, so any leader can continue where another
+//! stopped. A voter is demoted before it is removed. A node has one replica of a shard at a time, so its old replica
+//! leaves before its new one is added.
+
+use std::collections::BTreeSet;
+
+use logstore::id::{ReplicaId, ShardId};
+
+use crate::raft::change::MembershipView;
+use crate::row::Plan;
+
+/// What a shard's leader does next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Move {
+    /// Waits for the previous change to commit, or for a leader that is not leaving.
+    Wait,
+    /// Leaves the joint configuration that an interrupted change of voters left behind.
+    FinishJointChange,
+    /// Removes learners that the plan does not have.
+    RemoveLearners(BTreeSet<ReplicaId>),
+    /// Adds a learner.
+    AddLearner(ReplicaId),
+    /// Changes the voters, in one joint change, once the new ones have caught up.
+    SetVoters(BTreeSet<ReplicaId>),
+    /// Reports that the shard has reached the plan.
+    Report,
+}
+
+/// The next step for `shard`, whose leader is `leader`.
+pub(crate) fn next_move(plan: &Plan, shard: ShardId, view: &MembershipView, leader: ReplicaId) -> Move {
+    if !view.is_committed {
+        return Move::Wait;
+    }
+    if view.is_joint() {
+        return Move::FinishJointChange;
+    }
+    let strays: BTreeSet<ReplicaId> = view.learners.iter().copied().filter(|id| !plan.replicas.contains(id)).collect();
+    if !strays.is_empty() {
+        return if strays.contains(&leader) { Move::Wait } else { Move::RemoveLearners(strays) };
+    }
+    if let Some(missing) = plan.replicas.iter().find(|id| view.replica_on(id.node()).is_none()) {
+        return Move::AddLearner(*missing);
+    }
+    let voters: BTreeSet<ReplicaId> = plan.voters_of(shard).iter().copied().collect();
+    if view.voter_sets.last() == Some(&voters) {
+        return Move::Report;
+    }
+    // A planned voter is not a member yet if its node's old replica still votes. That replica is demoted first.
+    let members: BTreeSet<ReplicaId> = voters.into_iter().filter(|id| view.contains(*id)).collect();
+    if members.is_empty() { Move::Wait } else { Move::SetVoters(members) }
+}

@@ -1,0 +1,101 @@
+//! Placement: derives the voters, learners and preferred leaders of the shards from the states of the nodes.
+//!
+//! Invariants:
+//!
+//! - Every node holds every shard until it is retired.
+//! - A node votes once it has caught up, and until it leaves. One voter never becomes two by itself, because a second
+//!   voter would double the number of machines whose failure stops the cluster.
+
+use logstore::id::{NodeId, ReplicaId, ShardId};
+
+use super::plants::{Plant, is_planted};
+use super::{ClusterMap, NodeRecord, NodeState};
+use crate::row::{Plan, Successor};
+use crate::rpc::ClusterNode;
+
+/// Maximum number of voters of the meta shard. They tolerate two failures.
+const META_VOTERS_MAX: usize = 5;
+
+/// The first map of a cluster. `own` is the replica id of the node that proposes it. Only the sole node of a cluster can
+/// have a generation above 0 at that time.
+pub(crate) fn found(nodes: &[ClusterNode], own: ReplicaId, shards: u16) -> ClusterMap {
+    let record = |founder: &ClusterNode| NodeRecord {
+        node: founder.node,
+        address: founder.address.clone(),
+        has_moved: false,
+        key: founder.key,
+        generation: if founder.node == own.node() { own.generation() } else { 0 },
+        state: NodeState::Active,
+    };
+    let mut nodes: Vec<NodeRecord> = nodes.iter().map(record).collect();
+    nodes.sort_by_key(|record| record.node);
+    let mut map = replan(ClusterMap { version: 1, shards, nodes, removed: Vec::new(), removal: None, plan: Plan::default() });
+    // Every shard starts with all founders as its voters. Only the meta shard may have to demote some.
+    map.plan.pending = vec![ShardId::META];
+    map
+}
+
+/// Gives the map a new plan if its nodes call for other voters or learners than those of its current plan.
+pub(crate) fn replan(mut map: ClusterMap) -> ClusterMap {
+    let replicas = replicas_where(&map, |record| record.state != NodeState::Retiring);
+    let voters = voters(&map);
+    let meta_voters = meta_voters(&voters, &map.plan.meta_voters);
+    if (&replicas, &voters, &meta_voters) != (&map.plan.replicas, &map.plan.voters, &map.plan.meta_voters) {
+        let pending = (0..map.shards).map(ShardId).chain([ShardId::META]).collect();
+        map.plan = Plan { number: map.plan.number + 1, replicas, voters, meta_voters, pending };
+    }
+    map
+}
+
+/// The node that is being removed, once its replacement, if it has one, has caught up.
+pub(super) fn leaver(map: &ClusterMap) -> Option<NodeId> {
+    let removal = map.removal?;
+    let may_leave = match removal.successor {
+        Successor::Nobody => true,
+        Successor::Awaited => false,
+        Successor::Node(with) => with != removal.node && map.state_of(with) != Some(NodeState::Joining),
+    };
+    (may_leave || map.state_of(removal.node) == Some(NodeState::Retiring)).then_some(removal.node)
+}
+
+/// The node that should lead `shard`. A voter's share of the shards is divided among the others while it is drained,
+/// and no other shard changes its leader for that.
+pub(crate) fn preferred_leader(map: &ClusterMap, shard: ShardId) -> Option<NodeId> {
+    let mut voters: Vec<NodeId> = map.plan.voters_of(shard).iter().map(|voter| voter.node()).collect();
+    voters.sort_unstable();
+    let (shard, count) = (usize::from(shard.0), voters.len().max(1));
+    let is_active = |node: &NodeId| map.state_of(*node) == Some(NodeState::Active);
+    let usual = voters.get(shard % count).copied().filter(is_active);
+    voters.retain(is_active);
+    usual.or_else(|| voters.get(shard / count % voters.len().max(1)).copied())
+}
+
+/// The nodes that should lead no shard.
+pub(crate) fn excluded_leaders(map: &ClusterMap) -> impl Iterator<Item = NodeId> {
+    map.nodes.iter().filter(|record| record.state.is_out_of_service()).map(|record| record.node)
+}
+
+fn voters(map: &ClusterMap) -> Vec<ReplicaId> {
+    let leaver = leaver(map);
+    let has_caught_up = |record: &NodeRecord| record.state != NodeState::Joining || is_planted(Plant::PromoteBeforeCatchUp);
+    let eligible = replicas_where(map, |record| has_caught_up(record) && Some(record.node) != leaver);
+    match map.plan.voters[..] {
+        [sole] if eligible.len() == 2 && eligible.contains(&sole) => vec![sole],
+        _ => eligible,
+    }
+}
+
+/// Chooses the meta shard's voters among `voters`, and keeps as many of the `current` ones as it can.
+fn meta_voters(voters: &[ReplicaId], current: &[ReplicaId]) -> Vec<ReplicaId> {
+    let mut chosen = voters.to_vec();
+    chosen.sort_by_key(|voter| (!current.contains(voter), voter.node()));
+    chosen.truncate(META_VOTERS_MAX);
+    chosen.sort_unstable();
+    chosen
+}
+
+fn replicas_where(map: &ClusterMap, holds: impl Fn(&NodeRecord) -> bool) -> Vec<ReplicaId> {
+    let mut replicas: Vec<ReplicaId> = map.nodes.iter().filter(|record| holds(record)).map(NodeRecord::replica).collect();
+    replicas.sort_unstable();
+    replicas
+}

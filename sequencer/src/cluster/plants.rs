@@ -1,0 +1,32 @@
+//! Injected bugs ("plants") in membership changes. Each breaks one invariant, and the simulation must detect it.
+//!
+//! Only a test can inject one, and only into the simulation that runs on its own thread.
+
+/// A bug that can be injected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Plant {
+    /// A joining node becomes a voter without having caught up.
+    PromoteBeforeCatchUp,
+    /// A node that joins again with an empty disk keeps the ids of its lost replicas.
+    ReuseReplicaId,
+    /// A node is removed from the map, and deletes its data, while shards still count on its replicas.
+    DeleteBeforeRemovalCommits,
+}
+
+#[cfg(test)]
+thread_local! {
+    /// The bug that is injected on this thread.
+    pub(crate) static PLANTED: std::cell::Cell<Option<Plant>> = const { std::cell::Cell::new(None) };
+}
+
+/// Whether this bug is injected.
+#[cfg(test)]
+pub(crate) fn is_planted(plant: Plant) -> bool {
+    PLANTED.get() == Some(plant)
+}
+
+/// Whether this bug is injected. Outside tests, none is.
+#[cfg(not(test))]
+pub(crate) fn is_planted(_: Plant) -> bool {
+    false
+}

@@ -1,0 +1,79 @@
+//! The reasons for refusing a membership change.
+
+use logstore::id::NodeId;
+
+use super::{Change, NodeState};
+
+/// Why a membership change was refused. Except after [`ChangeRefused::Unavailable`], nothing has changed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ChangeRefused {
+    /// The node is standalone, or in read-only recovery mode.
+    #[error("this node does not run as part of a cluster")]
+    NotACluster,
+    /// The cluster's format level is too low.
+    #[error("membership changes need format level 5: run `skein cluster upgrade`")]
+    NeedsUpgrade,
+    /// The meta shard has no leader. The change may or may not have been recorded, and is safe to repeat.
+    #[error("the cluster map is unavailable: check that a majority of the nodes is up, and try again")]
+    Unavailable,
+    /// The cluster never had this node.
+    #[error("the cluster has no node {0}")]
+    UnknownNode(NodeId),
+    /// The node has left the cluster.
+    #[error("node {0} has been removed from the cluster")]
+    Removed(NodeId),
+    /// Another change is in progress.
+    #[error("{0} is in progress: wait for it to finish, or cancel it")]
+    Conflict(Change),
+    /// The node has not finished joining.
+    #[error("node {0} is still joining: wait until it has caught up, or remove it")]
+    StillJoining(NodeId),
+    /// No other node has all the data.
+    #[error("node {0} is the last node that has all of the cluster's data")]
+    LastNode(NodeId),
+    /// No voter could take over the node's leaderships.
+    #[error(
+        "no other voter can take over the leaderships of node {0}: that needs a voter that answers, is not drained and \
+         has free disk space"
+    )]
+    NoOtherLeader(NodeId),
+    /// Too few of the old or of the new voters answer.
+    #[error("the change needs a majority of nodes {}, but there is no answer from {}", list(.voters), list(.silent))]
+    WouldLoseQuorum {
+        /// The set of voters that lacks a majority.
+        voters: Vec<NodeId>,
+        /// Those of them that do not answer.
+        silent: Vec<NodeId>,
+    },
+    /// The node's media files have no heir and are not given up.
+    #[error("node {0} has media files in its data directory: copy them to another node and name it, or give them up")]
+    MediaUndecided(NodeId),
+    /// A node was named as its own heir.
+    #[error("node {0} cannot inherit its own media files")]
+    OwnHeir(NodeId),
+    /// The replacement or heir is drained or being removed.
+    #[error("node {node} cannot take over, because it is {}", .state.name())]
+    TargetOutOfService {
+        /// The replacement or heir.
+        node: NodeId,
+        /// Its state.
+        state: NodeState,
+    },
+    /// The replacement or heir has no disk space.
+    #[error("node {0} cannot take over, because its disk is full")]
+    TargetFull(NodeId),
+    /// The replacement or heir does not answer.
+    #[error("node {0} cannot take over, because it does not answer")]
+    TargetSilent(NodeId),
+    /// The node is not being drained, removed or replaced.
+    #[error("node {0} is not drained, and is not being removed or replaced: there is nothing to cancel")]
+    NothingToCancel(NodeId),
+    /// The node's replicas are already leaving their shards.
+    #[error("the removal of node {0} can no longer be cancelled, because its replicas are being retired")]
+    TooLateToCancel(NodeId),
+}
+
+fn list(nodes: &[NodeId]) -> String {
+    nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,30 @@
+//! The commands of the meta shard, which holds the cluster map.
+
+use logstore::id::ShardId;
+
+use crate::codec::layouts;
+use crate::row::ClusterMap;
+
+/// A change to the cluster map. Only the meta shard accepts it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MapStep {
+    /// Replaces the map, as a compare-and-swap: it is refused unless the new map's version directly follows the stored
+    /// one. If the plan's number is unchanged, the stored list of pending shards is kept.
+    Write(ClusterMap),
+    /// Reports that a shard's committed membership matches a plan. It is ignored if that plan has been superseded.
+    Reached {
+        /// The shard.
+        shard: ShardId,
+        /// The plan's number.
+        plan: u64,
+    },
+}
+
+layouts! {
+    MapStep;
+    since FIFTH {
+        150 => MapStep::Write(map);
+        151 => MapStep::Reached { shard, plan };
+    }
+}

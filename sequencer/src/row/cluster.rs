@@ -1,0 +1,281 @@
+//! The cluster map: the nodes of a cluster, and the replicas that every shard should have. It is the only state of the
+//! meta shard. The rules that change it are in [`crate::cluster`].
+//!
+//! Invariants:
+//!
+//! - Nodes, removed nodes, replicas and pending shards are listed in ascending order.
+//! - A node number is listed once, as a node or as a removed node, and a removed node stays listed.
+//! - A node's generation never decreases, so a replica id is never issued twice.
+
+use logstore::id::{NodeId, ReplicaId, ShardId};
+
+use crate::codec::{Field, Fields, ListItem, Malformed, Sink, layout, layouts};
+
+/// The nodes of a cluster, and the plan for the replicas of its shards.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct ClusterMap {
+    /// Counts the writes of the map, from 1. A shard's report that it has reached the plan is not a write.
+    pub(crate) version: u64,
+    /// The number of data shards. Their ids start at 0.
+    pub(crate) shards: u16,
+    pub(crate) nodes: Vec<NodeRecord>,
+    pub(crate) removed: Vec<RemovedNode>,
+    /// The removal or replacement in progress.
+    pub(crate) removal: Option<Removal>,
+    pub(crate) plan: Plan,
+}
+
+/// A node of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct NodeRecord {
+    /// The node's number.
+    pub node: NodeId,
+    /// The address at which peers connect to the node, as `host:port`.
+    pub address: String,
+    /// Whether the node has stated a new address since the cluster was founded. If not, each peer keeps using the
+    /// address in its own `cluster.toml`.
+    pub has_moved: bool,
+    /// The random key of the node's data directory.
+    pub key: u128,
+    /// The generation of the node's replicas. It is 0 for a founding node, and rises with every join.
+    pub generation: u32,
+    /// The node's state.
+    pub state: NodeState,
+}
+
+/// The state of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum NodeState {
+    /// The node is copying the shards, and does not vote.
+    Joining,
+    /// The node is in service.
+    Active,
+    /// The node is giving up its leaderships and clients.
+    Draining,
+    /// The node has no leaderships and no clients. It still votes, unless it is being removed.
+    Drained,
+    /// The node's replicas are leaving their shards. Its removal can no longer be cancelled.
+    Retiring,
+}
+
+/// A node that has left the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct RemovedNode {
+    /// The node's number, which is never used again.
+    pub node: NodeId,
+    /// What became of the media files in the node's data directory.
+    pub media: MediaDisposition,
+}
+
+/// What becomes of the media files in the data directory of a node that is removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum MediaDisposition {
+    /// The node has media files, and the operator has not decided about them. The removal is refused.
+    Undecided,
+    /// The node has no media files.
+    NoFiles,
+    /// The operator has copied the files to this node, which serves them from now on.
+    Heir(NodeId),
+    /// The operator accepts the loss of the files.
+    GivenUp,
+}
+
+/// A removal or replacement in progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Removal {
+    pub(crate) node: NodeId,
+    pub(crate) successor: Successor,
+    pub(crate) media: MediaDisposition,
+}
+
+/// The node that takes the place of a node that is removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Successor {
+    /// The node is removed without a replacement.
+    Nobody,
+    /// The next node that joins.
+    Awaited,
+    /// This node. If it is the replaced node itself, that node has joined again with a new disk.
+    Node(NodeId),
+}
+
+/// The replicas that the shards should have.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Plan {
+    /// Counts the plans, from 1.
+    pub(crate) number: u64,
+    /// The members of every shard. Those that are not voters are learners.
+    pub(crate) replicas: Vec<ReplicaId>,
+    /// The voters of every data shard.
+    pub(crate) voters: Vec<ReplicaId>,
+    /// The voters of the meta shard.
+    pub(crate) meta_voters: Vec<ReplicaId>,
+    /// The shards whose leaders have not yet reported a membership that matches this plan.
+    pub(crate) pending: Vec<ShardId>,
+}
+
+layout!(ClusterMap { version, shards, nodes, removed, removal, plan });
+layout!(NodeRecord { node, address, has_moved, key, generation, state });
+layout!(RemovedNode { node, media });
+layout!(Removal { node, successor, media });
+layout!(Plan { number, replicas, voters, meta_voters, pending });
+
+layouts! {
+    NodeState, unknown "a known node state";
+    since FIFTH {
+        1 => NodeState::Joining;
+        2 => NodeState::Active;
+        3 => NodeState::Draining;
+        4 => NodeState::Drained;
+        5 => NodeState::Retiring;
+    }
+}
+
+layouts! {
+    MediaDisposition, unknown "a known disposition of media files";
+    since FIFTH {
+        0 => MediaDisposition::Undecided;
+        1 => MediaDisposition::NoFiles;
+        2 => MediaDisposition::Heir(heir);
+        3 => MediaDisposition::GivenUp;
+    }
+}
+
+layouts! {
+    Successor, unknown "a known kind of successor";
+    since FIFTH {
+        0 => Successor::Nobody;
+        1 => Successor::Awaited;
+        2 => Successor::Node(node);
+    }
+}
+
+impl ListItem for NodeRecord {
+    const LEN_MIN: usize = 8 + 4 + 1 + 16 + 4 + 1;
+}
+
+impl ListItem for RemovedNode {
+    const LEN_MIN: usize = 8 + 1;
+}
+
+impl Field for ReplicaId {
+    fn write_to(&self, out: &mut impl Sink) {
+        out.u64(self.0);
+    }
+
+    fn read_from(f: &mut Fields<'_>) -> Result<ReplicaId, Malformed> {
+        f.u64().map(ReplicaId)
+    }
+}
+
+impl ListItem for ReplicaId {
+    const LEN_MIN: usize = 8;
+}
+
+impl ClusterMap {
+    /// The map's version, which rises with every change to the nodes or the plan.
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// The cluster's nodes, by number.
+    pub fn nodes(&self) -> &[NodeRecord] {
+        &self.nodes
+    }
+
+    /// The node with this number, unless it is unknown or removed.
+    pub fn node(&self, node: NodeId) -> Option<&NodeRecord> {
+        self.nodes.iter().find(|record| record.node == node)
+    }
+
+    /// The nodes that have left the cluster, by number.
+    pub fn removed(&self) -> &[RemovedNode] {
+        &self.removed
+    }
+
+    /// Whether this node has left the cluster.
+    pub fn is_removed(&self, node: NodeId) -> bool {
+        self.removed.iter().any(|removed| removed.node == node)
+    }
+
+    /// Whether the plan makes this node a voter of the data shards.
+    pub fn is_voter(&self, node: NodeId) -> bool {
+        self.plan.voters.iter().any(|voter| voter.node() == node)
+    }
+
+    /// The number of shards, the meta shard included, whose membership is still changing.
+    pub fn moves_in_progress(&self) -> usize {
+        self.plan.pending.len()
+    }
+
+    /// The node that serves the media files that were uploaded to `node`: that node itself, or its heir if it was
+    /// removed. `None` if the files were given up.
+    pub fn media_holder(&self, node: NodeId) -> Option<NodeId> {
+        let heir_of = |node: &NodeId| match self.removed.iter().find(|removed| removed.node == *node)?.media {
+            MediaDisposition::Heir(heir) => Some(heir),
+            _ => None,
+        };
+        std::iter::successors(Some(node), heir_of).take(self.removed.len() + 1).find(|node| !self.is_removed(*node))
+    }
+
+    pub(crate) fn state_of(&self, node: NodeId) -> Option<NodeState> {
+        self.node(node).map(|record| record.state)
+    }
+
+    pub(crate) fn node_mut(&mut self, node: NodeId) -> Option<&mut NodeRecord> {
+        self.nodes.iter_mut().find(|record| record.node == node)
+    }
+
+    /// Sets a node's state. Does nothing if the node is not in the cluster.
+    pub(crate) fn set_state(&mut self, node: NodeId, state: NodeState) {
+        if let Some(record) = self.node_mut(node) {
+            record.state = state;
+        }
+    }
+}
+
+impl NodeRecord {
+    /// The id of the node's replica in every shard.
+    pub fn replica(&self) -> ReplicaId {
+        ReplicaId::new(self.node, self.generation)
+    }
+}
+
+impl NodeState {
+    /// Whether a node in this state should have no leaderships and no clients.
+    pub fn is_out_of_service(self) -> bool {
+        matches!(self, NodeState::Draining | NodeState::Drained | NodeState::Retiring)
+    }
+
+    /// The state's name, as operators see it.
+    pub fn name(self) -> &'static str {
+        match self {
+            NodeState::Joining => "joining",
+            NodeState::Active => "active",
+            NodeState::Draining => "draining",
+            NodeState::Drained => "drained",
+            NodeState::Retiring => "retiring",
+        }
+    }
+}
+
+impl Plan {
+    /// The voters that `shard` should have.
+    pub(crate) fn voters_of(&self, shard: ShardId) -> &[ReplicaId] {
+        if shard == ShardId::META { &self.meta_voters } else { &self.voters }
+    }
+
+    /// Whether `shard` has yet to reach this plan.
+    pub(crate) fn is_pending(&self, shard: ShardId) -> bool {
+        self.pending.binary_search(&shard).is_ok()
+    }
+
+    /// Whether every shard has reached this plan.
+    pub(crate) fn is_reached(&self) -> bool {
+        self.pending.is_empty()
+    }
+}

@@ -1,0 +1,51 @@
+//! Applies the commands of the meta shard.
+//!
+//! Invariant: the state machine only compares versions and stores maps. The rules that produce a map run before it is
+//! proposed (see [`crate::cluster`]), so a later release can change them without a new format level.
+
+use std::sync::Arc;
+
+use logstore::id::ShardId;
+
+use crate::command::MapStep;
+use crate::row::ClusterMap;
+use crate::state::ShardState;
+use crate::{Outcome, Refusal};
+
+impl ShardState {
+    /// The cluster map. `None` in a data shard, and in a meta shard that is being founded.
+    pub fn cluster_map(&self) -> Option<&Arc<ClusterMap>> {
+        self.cluster_map.as_ref()
+    }
+
+    pub(in crate::state) fn apply_map_command(&mut self, step: MapStep) -> Result<Outcome, Refusal> {
+        if self.shard() != ShardId::META {
+            return Err(Refusal::WrongShard);
+        }
+        match step {
+            MapStep::Write(map) => self.write_map(map)?,
+            MapStep::Reached { shard, plan } => self.record_plan_reached(shard, plan),
+        }
+        Ok(Outcome::Done)
+    }
+
+    fn write_map(&mut self, mut map: ClusterMap) -> Result<(), Refusal> {
+        let stored = self.cluster_map.as_deref();
+        if let Some(stored) = stored.filter(|stored| stored.plan.number == map.plan.number) {
+            map.plan.pending.clone_from(&stored.plan.pending);
+        }
+        let is_retry = stored == Some(&map);
+        let is_next = stored.map_or(0, |stored| stored.version).checked_add(1) == Some(map.version);
+        if !is_retry && !is_next {
+            return Err(Refusal::NotAllowed);
+        }
+        self.cluster_map = Some(Arc::new(map));
+        Ok(())
+    }
+
+    fn record_plan_reached(&mut self, shard: ShardId, plan: u64) {
+        if let Some(map) = self.cluster_map.as_mut().filter(|map| map.plan.number == plan) {
+            Arc::make_mut(map).plan.pending.retain(|pending| *pending != shard);
+        }
+    }
+}
