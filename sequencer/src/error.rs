@@ -100,6 +100,12 @@ pub enum Error {
         /// The address at which peers reach the other process.
         address: String,
     },
+    /// A cluster node's journal is empty, although the node has had replicas. It must join the cluster again.
+    #[error("the journal of node {node} is empty, so its replicas are lost: the node must join its cluster again")]
+    NoReplicas {
+        /// This node.
+        node: NodeId,
+    },
     /// A cluster metadata item is too long, or there are too many items.
     #[error("cannot store cluster metadata {name:?}: the name or value is too long, or there are too many items")]
     NotTold {

@@ -13,7 +13,7 @@ impl Shard {
     }
 
     /// Raises the shard's format level one level at a time. Returns when this replica has applied `level`.
-    async fn raise_format_level(&self, level: Level) -> Result<()> {
+    pub(super) async fn raise_format_level(&self, level: Level) -> Result<()> {
         let shard = self.id();
         for step in self.level().steps_to(level) {
             match self.execute(Command::Level(step)).await {

@@ -2,7 +2,7 @@
 //!
 //! | Module | Purpose |
 //! |---|---|
-//! | `host` | The [`Sequencer`]: opens and stops all shards of a node, and takes consistent snapshots of them |
+//! | `host` | The [`Sequencer`]: opens and stops all shards of a node, takes consistent snapshots of them, and changes their members |
 //! | `handle`, `leadership`, `levels` | The public [`Shard`] |
 //! | `proposer` | Batches commands into entries on the leader |
 //! | `forward` | Sends proposals to the leader when that is another node |
@@ -37,6 +37,7 @@ pub use host::Sequencer;
 pub(crate) use host::bucket_table::divide_buckets_evenly;
 #[cfg(test)]
 pub(crate) use host::opening::RemoteReplicas;
+pub use host::member::MemberOptions;
 pub use host::snapshot::ConsistentSnapshot;
 pub use host::startup::Startup;
 pub use memory::{CacheLimit, MemoryBudget, MemoryUsage, Pressure};

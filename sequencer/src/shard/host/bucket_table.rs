@@ -34,6 +34,11 @@ impl ShardLayout {
         ShardLayout { history, table: divide_buckets_evenly(shards) }
     }
 
+    /// The layout with which the meta shard is initialized. It owns no bucket and sends no effect.
+    pub(crate) fn without_buckets(history: HistoryId) -> ShardLayout {
+        ShardLayout { history, table: Vec::new() }
+    }
+
     /// Reads the shard layout from a shard's state. `None` if that shard is not initialized.
     pub(crate) fn from_shard_state(core: &ShardCore) -> Option<ShardLayout> {
         let state = &core.read().0;

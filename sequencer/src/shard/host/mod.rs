@@ -4,6 +4,8 @@
 //! ownership comes from the shards' replicated state, never from configuration.
 
 pub(super) mod bucket_table;
+pub(crate) mod member;
+pub(crate) mod membership;
 pub(crate) mod opening;
 mod peers;
 mod recovery_mode;
@@ -13,20 +15,18 @@ pub(super) mod startup;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, OptionFuture, join, join_all};
 use logstore::id::{Bucket, ConversationId, HistoryId, MediaId, NodeId, ShardId};
 use logstore::{Journal, JournalDamage};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
-use crate::raft::clock::{ClusterClock, PollGuard};
+use crate::raft::clock::ClusterClock;
 use crate::raft::group::Group;
-use crate::raft::ticker::Ticker;
-use crate::raft::transport::Transport;
-use crate::rpc::{
-    ClusterIdentity, NodeIdAllocator, NodeLevel, Peering, Replicas, RequestHandler, RpcClient, RpcServer,
-};
+use crate::rpc::{NodeLevel, Peering, Replicas, RpcServer};
 use crate::runtime::{self, Task};
+use crate::shard::host::member::MemberOptions;
+use crate::shard::host::membership::{Membership, MembershipTasks};
 use crate::shard::host::opening::{RemoteReplicas, ShardOpener};
 use crate::shard::host::peers::PeerConnections;
 use crate::shard::host::snapshot::Snapshotter;
@@ -49,13 +49,16 @@ pub struct Sequencer {
     pub(super) cutter: Arc<Snapshotter>,
     /// Descriptions of the journal's corruption, in read-only recovery mode.
     pub(super) damage: Option<Vec<String>>,
+    /// The cluster map and the tasks that follow it. `None` unless this node runs in a cluster.
+    pub(crate) membership: Option<Arc<Membership>>,
 }
 
 /// The tasks and services that stop with the sequencer.
 #[derive(Default)]
 pub(super) struct RunningTasks {
-    pub(super) ticker: Option<Ticker>,
-    pub(super) asking: Option<PollGuard>,
+    /// Owns the Raft ticker and the polling of the peers' clocks.
+    pub(super) opener: Option<Arc<ShardOpener>>,
+    pub(super) membership: Option<MembershipTasks>,
     pub(super) proposers: Vec<Task<()>>,
     pub(super) others: Vec<Task<()>>,
     /// The registry through which other nodes reach the local replicas.
@@ -94,11 +97,8 @@ impl Sequencer {
         clock: Arc<dyn Clock>,
         startup: &Startup,
     ) -> Result<Arc<Sequencer>> {
-        ShardOpener::begin(options, from, RemoteReplicas::standalone(), journal, clock)?
-            .reporting_to(startup)
-            .open()
-            .await
-            .map(Arc::new)
+        let opener = ShardOpener::begin(options, from, RemoteReplicas::standalone(), journal, clock)?;
+        Arc::new(opener.reporting_to(startup)).open().await.map(Arc::new)
     }
 
     /// Opens the shards of a cluster node. Every shard has a replica on every node. Returns once a majority of nodes is
@@ -116,8 +116,6 @@ impl Sequencer {
 
     /// Like [`Sequencer::open_among`], for a node that persists its format `level`. Reports startup progress to
     /// `startup`.
-    // The future is boxed so that its body is not compiled again in every crate that awaits it (see `ShardOpener::open`).
-    #[inline(never)]
     pub fn open_among_reporting(
         options: SequencerOptions,
         peering: Peering,
@@ -127,40 +125,8 @@ impl Sequencer {
         clock: Arc<dyn Clock>,
         startup: &Startup,
     ) -> BoxFuture<'static, Result<Arc<Sequencer>>> {
-        Box::pin(Sequencer::connect_and_open(options, peering, level, listener, journal, clock, startup.clone()))
-    }
-
-    async fn connect_and_open(
-        options: SequencerOptions,
-        peering: Peering,
-        level: NodeLevel,
-        listener: TcpListener,
-        journal: Journal,
-        clock: Arc<dyn Clock>,
-        startup: Startup,
-    ) -> Result<Arc<Sequencer>> {
-        startup.set_peers(&peering.nodes, peering.node);
-        peering.tls.as_ref().map_or(Ok(()), |tls| tls.check_own(peering.node))?;
-        let (us, replicas) =
-            (Arc::new(ClusterIdentity::with_level(peering, level)), Replicas::with_journal(journal.clone()));
-        let (tonic, questions) = (Arc::new(RpcClient::new(&us)?), RequestHandler::default());
-        let transport: Arc<dyn Transport> = tonic.clone();
-        let others = RemoteReplicas { voters: us.voters(), transport: Some(transport), replicas: replicas.clone() };
-        let places = NodeIdAllocator::for_complete_cluster(us.peering(), options.shards);
-        // Nodes that start together send each other `Hello`, so each must be able to respond before it has replicas.
-        let answering = RpcServer::start(listener, us.clone(), replicas, questions.clone(), places, clock.clone());
-        // Send `Hello` before opening anything, so that a node that does not belong to the cluster fails without
-        // changing its data.
-        tonic.check_accepted_by_peers().await?;
-        tonic.follow_peers();
-        let opening = ShardOpener::begin(options, None, others, journal, clock)?.reporting_to(&startup);
-        let sequencer = Arc::new(opening.open().await?);
-        {
-            let mut running = sequencer.running.lock();
-            running.answering = Some(answering);
-            running.nodes = Some(Arc::new(PeerConnections { us, tonic, questions }));
-        }
-        Ok(sequencer)
+        let member = MemberOptions { startup: startup.clone(), ..MemberOptions::new(level) };
+        Sequencer::open_member(options, peering, listener, journal, clock, member)
     }
 
     /// Opens the shards of a cluster node, using the given transport to reach its peers.
@@ -171,7 +137,7 @@ impl Sequencer {
         journal: Journal,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Sequencer>> {
-        ShardOpener::begin(options, None, others, journal, clock)?.open().await.map(Arc::new)
+        Arc::new(ShardOpener::begin(options, None, others, journal, clock)?).open().await.map(Arc::new)
     }
 
     /// Opens the intact part of the shards in read-only recovery mode: Raft does not run, nothing is written, and every
@@ -194,7 +160,7 @@ impl Sequencer {
         let running = Mutex::new(RunningTasks::default());
         let cutter = Arc::new(Snapshotter::new(NodeId(0), shards.clone(), &RemoteReplicas::standalone()));
         let clock = ClusterClock::new(Arc::new(SystemClock));
-        Sequencer { shards, table, history, clock, running, cutter, damage: Some(damage) }
+        Sequencer { shards, table, history, clock, running, cutter, damage: Some(damage), membership: None }
     }
 
     /// Whether the node is in read-only recovery mode.
@@ -261,7 +227,9 @@ impl Sequencer {
     /// close the journal.
     pub async fn shutdown(&self) {
         let groups = self.shards.iter().filter_map(|shard| shard.group.as_ref());
-        let _ = runtime::within(SHUTDOWN_TRANSFER_TIMEOUT, join_all(groups.map(Group::transfer_before_shutdown))).await;
+        let transfers = runtime::within(SHUTDOWN_TRANSFER_TIMEOUT, join_all(groups.map(Group::transfer_before_shutdown)));
+        let membership = self.running.lock().membership.take();
+        join(transfers, OptionFuture::from(membership.map(MembershipTasks::stop))).await;
         let (proposers, others) = {
             let mut running = self.running.lock();
             (std::mem::take(&mut running.proposers), std::mem::take(&mut running.others))
@@ -281,7 +249,7 @@ impl Sequencer {
         }
         let answering = {
             let mut running = self.running.lock();
-            (running.ticker, running.asking) = (None, None);
+            running.opener = None;
             running.replicas.close();
             running.answering.take()
         };

@@ -4,11 +4,11 @@
 //! shard's background tasks start only after all committed entries have been applied.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
 use logstore::Journal;
-use logstore::id::{HistoryId, NodeId, ShardId};
+use logstore::id::{HistoryId, NodeId, ReplicaId, ShardId};
 use logstore::segment::BlockCache;
 use parking_lot::Mutex;
 
@@ -64,19 +64,25 @@ struct StartedShard {
     group: Group,
 }
 
-/// The state needed while the shards are opened.
-pub(in crate::shard) struct ShardOpener {
-    options: SequencerOptions,
+/// Opens a node's replicas, and owns what they share.
+pub(crate) struct ShardOpener {
+    pub(super) options: SequencerOptions,
     /// If the shards were restored from a backup, the backup's history id. A history id identifies one timeline of a
     /// cluster's data, and a restore starts a new one.
     restored_from: Option<HistoryId>,
-    others: RemoteReplicas,
-    journal: Journal,
+    /// The id of this node's replica in every shard.
+    replica: ReplicaId,
+    /// Whether this process has created the replicas after a join, so that they cannot have acknowledged anything.
+    is_new: bool,
+    /// The local replica of the meta shard, once it has a map.
+    pub(super) meta: Arc<OnceLock<Arc<Shard>>>,
+    pub(super) others: RemoteReplicas,
+    pub(super) journal: Journal,
     /// The block cache that all shards share.
     cache: Arc<BlockCache>,
-    clock: Arc<ClusterClock>,
+    pub(super) clock: Arc<ClusterClock>,
     /// The task that polls the peers' clocks. `None` on a standalone node.
-    asking: Option<PollGuard>,
+    _clock_polling: Option<PollGuard>,
     ticker: Ticker,
     startup: Startup,
 }
@@ -98,13 +104,16 @@ impl ShardOpener {
         }
         let asking = others.transport.clone().map(|transport| clock.start_polling(transport));
         Ok(ShardOpener {
+            replica: ReplicaId::new(options.node, 0),
+            is_new: false,
+            meta: Arc::default(),
             options,
             restored_from,
             others,
             journal,
             cache,
             clock,
-            asking,
+            _clock_polling: asking,
             ticker,
             startup: Startup::default(),
         })
@@ -116,16 +125,21 @@ impl ShardOpener {
         ShardOpener { startup: startup.clone(), ..self }
     }
 
-    /// Opens all shards.
+    /// Sets the id of this node's replicas, and whether this process has just created them.
+    pub(super) fn for_replica(self, replica: ReplicaId, is_new: bool) -> ShardOpener {
+        ShardOpener { replica, is_new, ..self }
+    }
+
+    /// Opens all data shards.
     ///
     /// This returns a boxed future to save compile time. The body of an `async fn` is compiled in every crate that
     /// awaits it, together with every task that it spawns. Here that would include all of the Raft code.
     #[inline(never)]
-    pub(crate) fn open(self) -> BoxFuture<'static, Result<Sequencer>> {
+    pub(crate) fn open(self: Arc<Self>) -> BoxFuture<'static, Result<Sequencer>> {
         Box::pin(self.open_shards())
     }
 
-    async fn open_shards(self) -> Result<Sequencer> {
+    async fn open_shards(self: Arc<Self>) -> Result<Sequencer> {
         let mut started = self.start_all().await?;
         started.sort_by_key(|started| started.core.shard());
         let plan = self.shard_layout(&started);
@@ -138,29 +152,45 @@ impl ShardOpener {
         let history = self.switch_to_new_history_id(plan.history(), &shards).await?;
         self.spawn_background_tasks(&shards, &mut running);
         let cutter = Arc::new(Snapshotter::new(self.options.node, shards.clone(), &self.others));
-        (running.ticker, running.asking) = (Some(self.ticker), self.asking);
+        running.opener = Some(self.clone());
         let table = bucket_table(&shards)?;
         let running = Mutex::new(running);
-        Ok(Sequencer { shards, table, history, clock: self.clock, running, cutter, damage: None })
+        Ok(Sequencer { shards, table, history, clock: self.clock.clone(), running, cutter, damage: None, membership: None })
     }
 
-    /// Starts each shard's background tasks.
+    /// Starts the local replica of the meta shard with its background tasks. Does not wait for a leader.
+    pub(super) async fn start_meta_shard(&self, running: &mut RunningTasks) -> Result<Arc<Shard>> {
+        let started = self.load_replica(ShardId::META).await?;
+        self.register(&started.group);
+        let shard = self.start_proposer(started, running);
+        self.spawn_sealing_tasks(&shard, &self.sealing_options(), running);
+        Ok(shard)
+    }
+
+    /// Starts the background tasks of the data shards.
     fn spawn_background_tasks(&self, shards: &[Arc<Shard>], running: &mut RunningTasks) {
         let carrier = Arc::new(LocalEffectDelivery::default());
         carrier.set_shards(shards.to_vec());
-        let gate = self.others.replicas.effect_gate();
-        let when = SealPolicy { bytes: self.options.seal_bytes, age_ms: self.options.seal_age.as_millis() as u64 };
-        let sealing =
-            SealingOptions { turns: BuildPermits::new(), bytes_per_second: self.options.seal_bytes_per_second };
+        let (gate, sealing) = (self.others.replicas.effect_gate(), self.sealing_options());
         for shard in shards {
             running.others.push(runtime::spawn(outbox::run_delivery(shard.clone(), carrier.clone(), gate.clone())));
-            running.others.push(runtime::spawn(sealing::propose_seals(shard.clone(), when)));
-            running.others.push(runtime::spawn(sealing::run(shard.clone(), sealing.clone())));
-            running.others.push(runtime::spawn(sealing::propose_merges(shard.clone(), shard.merge_when.clone())));
-            running.others.push(runtime::spawn(sealing::run_merges(shard.clone(), sealing.clone())));
+            self.spawn_sealing_tasks(shard, &sealing, running);
         }
         let (journal, transport) = (self.journal.clone(), self.others.transport.clone());
-        running.others.push(runtime::spawn(sealing::see_erasures_through(shards.to_vec(), journal, transport)));
+        let erasures = sealing::see_erasures_through(shards.to_vec(), self.meta.clone(), journal, transport);
+        running.others.push(runtime::spawn(erasures));
+    }
+
+    fn sealing_options(&self) -> SealingOptions {
+        SealingOptions { turns: BuildPermits::new(), bytes_per_second: self.options.seal_bytes_per_second }
+    }
+
+    fn spawn_sealing_tasks(&self, shard: &Arc<Shard>, sealing: &SealingOptions, running: &mut RunningTasks) {
+        let when = SealPolicy { bytes: self.options.seal_bytes, age_ms: self.options.seal_age.as_millis() as u64 };
+        running.others.push(runtime::spawn(sealing::propose_seals(shard.clone(), when)));
+        running.others.push(runtime::spawn(sealing::run(shard.clone(), sealing.clone())));
+        running.others.push(runtime::spawn(sealing::propose_merges(shard.clone(), shard.merge_when.clone())));
+        running.others.push(runtime::spawn(sealing::run_merges(shard.clone(), sealing.clone())));
     }
 
     /// Gives the new history id (the id of the data's timeline) to restored shards that still have the backup's id.
@@ -191,8 +221,8 @@ impl ShardOpener {
     /// Starts the shards found in the journal, then any other shards listed in their bucket table (the map from hash
     /// ranges to shards). In a cluster, all initial shards start concurrently. If they started one at a time, nodes
     /// could wait for different shards and deadlock.
-    async fn start_all(&self) -> Result<Vec<StartedShard>> {
-        let mut found: BTreeSet<ShardId> = self.journal.shards().into_iter().collect();
+    async fn start_all(self: &Arc<Self>) -> Result<Vec<StartedShard>> {
+        let mut found: BTreeSet<ShardId> = self.stored_data_shards().collect();
         if self.others.voters.len() > 1 {
             found.extend(self.shard_layout(&[]).shards());
         }
@@ -203,16 +233,15 @@ impl ShardOpener {
     }
 
     /// Replays the given shards and starts their Raft groups, concurrently.
-    async fn start_shards(&self, ids: BTreeSet<ShardId>) -> Result<Vec<StartedShard>> {
-        let tasks: Vec<_> = ids.into_iter().map(|id| runtime::spawn(self.start_shard(id))).collect();
+    async fn start_shards(self: &Arc<Self>, ids: BTreeSet<ShardId>) -> Result<Vec<StartedShard>> {
+        let tasks: Vec<_> = ids.into_iter().map(|id| runtime::spawn(self.clone().start_shard(id))).collect();
         let mut started = Vec::with_capacity(tasks.len());
         for task in tasks {
             let one = task.done().await.ok_or_else(|| Error::Thread {
                 what: "opening",
                 source: std::io::Error::other("a shard's replay panicked"),
             })??;
-            self.others.replicas.register_group(one.group.clone());
-            self.ticker.watch(self.options.node, one.group.clone());
+            self.register(&one.group);
             started.push(one);
         }
         for one in &started {
@@ -225,39 +254,55 @@ impl ShardOpener {
         Ok(started)
     }
 
-    fn start_shard(&self, id: ShardId) -> impl Future<Output = Result<StartedShard>> + Send + use<> {
+    async fn start_shard(self: Arc<Self>, id: ShardId) -> Result<StartedShard> {
+        if !self.is_new {
+            self.startup.set_stage(id, StartupStage::AskingPeers);
+            self.detect_lost_entries(id).await?;
+        }
+        self.startup.set_stage(id, StartupStage::Loading);
+        let started = self.load_replica(id).await?;
+        self.startup.set_stage(id, StartupStage::Recovering(started.group.clone()));
+        Ok(started)
+    }
+
+    /// Asks the peers what this node's replica of a shard has acknowledged. Call it before that replica starts.
+    pub(super) async fn detect_lost_entries(&self, id: ShardId) -> Result<()> {
+        let Some(transport) = &self.others.transport else { return Ok(()) };
+        let us = Replica::new(self.replica, id);
+        lost_entries::detect_lost_entries(&**transport, us, &self.others.voters, &self.journal).await
+    }
+
+    /// Reads a replica's segments, replays its log and starts its Raft group.
+    async fn load_replica(&self, id: ShardId) -> Result<StartedShard> {
         let options = CoreOptions {
             row_cache_bytes: (self.options.row_cache_bytes / self.shard_count()) as usize,
             tail_bytes: self.options.tail_bytes,
             seal_bytes: self.options.seal_bytes,
         };
         let store_bytes = options.row_cache_bytes / ROW_CACHE_TO_PAGE_CACHE_RATIO;
-        let (node, journal, cache) = (self.options.node, self.journal.clone(), self.cache.clone());
-        let peers = self.others.peers(id);
-        let (transport, voters) = (self.others.transport.clone(), self.others.voters.clone());
-        let startup = self.startup.clone();
-        async move {
-            if let Some(transport) = transport {
-                startup.set_stage(id, StartupStage::AskingPeers);
-                lost_entries::detect_lost_entries(&*transport, Replica::new(node.into(), id), &voters, &journal)
-                    .await?;
-            }
-            startup.set_stage(id, StartupStage::Loading);
-            let opened = journal.clone();
-            let restored = runtime::blocking(move || sealing::restore(&opened, id, &cache, store_bytes)).await;
-            let restored = restored.map_err(|_| Error::Raft { shard: id, what: "the node is stopping".to_string() });
-            let RestoredShard { state, sealed, rows, checkpoint } = restored??;
-            let core = Arc::new(ShardCore::from_segments(state, sealed, rows, checkpoint.clone(), options));
-            let group = Group::start(node.into(), journal, core.clone(), checkpoint, peers).await?;
-            startup.set_stage(id, StartupStage::Recovering(group.clone()));
-            Ok(StartedShard { core, group })
-        }
+        let (journal, cache) = (self.journal.clone(), self.cache.clone());
+        let restored = runtime::blocking(move || sealing::restore(&journal, id, &cache, store_bytes)).await;
+        let restored = restored.map_err(|_| Error::Raft { shard: id, what: "the node is stopping".to_string() });
+        let RestoredShard { state, sealed, rows, checkpoint } = restored??;
+        let core = Arc::new(ShardCore::from_segments(state, sealed, rows, checkpoint.clone(), options));
+        let group = Group::start(self.replica, self.journal.clone(), core.clone(), checkpoint, self.others.peers(id)).await?;
+        Ok(StartedShard { core, group })
+    }
+
+    /// Lets peers reach a Raft group, and the ticker drive it.
+    fn register(&self, group: &Group) {
+        self.others.replicas.register_group(group.clone());
+        self.ticker.watch(self.options.node, group.clone());
+    }
+
+    fn stored_data_shards(&self) -> impl Iterator<Item = ShardId> + use<> {
+        self.journal.shards().into_iter().filter(|shard| *shard != ShardId::META)
     }
 
     /// The number of shards among which the node-wide limits are divided: the number found in the journal, or the
     /// number configured for a new cluster if that is larger.
     fn shard_count(&self) -> u64 {
-        (self.journal.shards().len() as u64).max(u64::from(self.options.shards)).max(1)
+        (self.stored_data_shards().count() as u64).max(u64::from(self.options.shards)).max(1)
     }
 
     /// Starts a shard's proposer and, in a cluster, its forwarder.

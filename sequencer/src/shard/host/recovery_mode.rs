@@ -59,12 +59,12 @@ struct RecoveryOpening {
 }
 
 impl RecoveryOpening {
-    /// Every shard that has data in the journal or in segments.
+    /// Every data shard that has data in the journal or in segments.
     fn stored_shard_ids(&self) -> Result<BTreeSet<ShardId>> {
         let unreadable = |source| logstore::Error::Io { operation: "list", path: SEGMENTS_DIR.to_owned(), source };
         let dirs = self.disk.list_dirs(SEGMENTS_DIR).map_err(unreadable)?;
         let sealed = dirs.iter().filter_map(|name| name.parse().ok()).map(ShardId);
-        Ok(self.journal.shards().into_iter().chain(sealed).collect())
+        Ok(self.journal.shards().into_iter().chain(sealed).filter(|shard| *shard != ShardId::META).collect())
     }
 
     async fn open_shard(&self, id: ShardId) -> Result<Shard> {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use logstore::id::TimeMs;
+use logstore::id::{ShardId, TimeMs};
 
 use crate::shard::Shard;
 use crate::{Command, runtime};
@@ -47,6 +47,8 @@ pub(crate) async fn run(shard: Arc<Shard>, when: SealPolicy) {
     while !shard.core.is_stopped() {
         let (number, now, record_bytes) =
             shard.read(|state, _| (state.generation(), state.time(), state.unsealed_bytes()));
+        // The log time of the meta shard stands still between membership changes.
+        let now = if shard.id() == ShardId::META { shard.now() } else { now };
         if number != current.number {
             current = Generation { number, began: now };
         }

@@ -122,6 +122,7 @@ fn describe_shard_metrics() {
         "skein_shard_applied_index",
         "Index of the last log entry that this node has applied. The difference from other nodes is its lag"
     );
+    describe_gauge!("skein_moves_in_progress", "Shards whose members are being changed to match the cluster map");
     describe_counter!("skein_messages_stored_total", "Messages in this node's log, including those found at startup");
     describe_counter!(
         "skein_proposals_refused_total",

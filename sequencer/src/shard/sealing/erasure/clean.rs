@@ -11,7 +11,7 @@ use std::sync::Arc;
 use logstore::segment::shard_dir;
 use logstore::{Journal, SegmentSet};
 
-use super::{ReplicaWithErasedData, copies, execute, run_blocking, seal_upto, sleep_poll_interval};
+use super::{JournalUsers, ReplicaWithErasedData, copies, execute, run_blocking, seal_upto, sleep_poll_interval};
 use crate::shard::Shard;
 use crate::shard::sealing::compaction::{merge, redactions, rewrites};
 use crate::shard::sealing::state_store;
@@ -27,7 +27,7 @@ const RECORD_FILE_EXTENSIONS: [&str; 2] = [".segment", ".tmp"];
 
 /// Removes erased data from the files of the replicas in `unclean`. All `shards` of the node take part, because they
 /// share the journal.
-pub(super) async fn clean(shards: &[Arc<Shard>], journal: &Journal, unclean: &[ReplicaWithErasedData]) {
+pub(super) async fn clean(shards: &JournalUsers<'_>, journal: &Journal, unclean: &[ReplicaWithErasedData]) {
     let installs: Vec<u64> =
         unclean.iter().map(|one| one.shard.core.sealing().erasure().segment_install_count()).collect();
     let cleaned = rewrite_files_for_erasure(shards, journal, unclean).await;
@@ -42,7 +42,7 @@ pub(super) async fn clean(shards: &[Arc<Shard>], journal: &Journal, unclean: &[R
 }
 
 async fn rewrite_files_for_erasure(
-    shards: &[Arc<Shard>],
+    shards: &JournalUsers<'_>,
     journal: &Journal,
     unclean: &[ReplicaWithErasedData],
 ) -> Result<()> {
@@ -138,7 +138,7 @@ async fn delete_state_store_if_redacted(shard: &Shard) -> Result<()> {
 /// command moves the entry to a segment, and the journal purges the entry at the next `Seal`. The file is released only
 /// when every shard has purged its entries in that file.
 async fn wipe_erased_entries_from_journal(
-    shards: &[Arc<Shard>],
+    shards: &JournalUsers<'_>,
     journal: &Journal,
     unclean: &[ReplicaWithErasedData],
 ) -> Result<()> {
@@ -155,14 +155,14 @@ async fn wipe_erased_entries_from_journal(
 
 /// Moves all shards' journal entries into segment files (twice in a row, so that the entries can be purged), and
 /// repeats that periodically until the condition `holds` returns true.
-async fn seal_until(shards: &[Arc<Shard>], holds: impl Fn() -> bool) -> Result<()> {
+async fn seal_until(shards: &JournalUsers<'_>, holds: impl Fn() -> bool) -> Result<()> {
     loop {
-        seal_twice(shards).await?;
+        seal_twice(&shards.all()).await?;
         for _ in 0..POLLS_BEFORE_SEALING_AGAIN {
             if holds() {
                 return Ok(());
             }
-            let Some(first) = shards.first() else { return Ok(()) };
+            let Some(first) = shards.data.first() else { return Ok(()) };
             sleep_poll_interval(first).await?;
         }
     }

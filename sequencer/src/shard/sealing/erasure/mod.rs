@@ -16,7 +16,7 @@ mod copies;
 mod progress;
 
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::select;
@@ -43,25 +43,44 @@ struct ReplicaWithErasedData {
     upto: LogIndex,
 }
 
+/// The shards that share a node's journal. A journal file is released only when all of them have purged it.
+struct JournalUsers<'a> {
+    data: &'a [Arc<Shard>],
+    /// The meta shard, once it has been founded.
+    meta: &'a OnceLock<Arc<Shard>>,
+}
+
+impl JournalUsers<'_> {
+    fn all(&self) -> Vec<Arc<Shard>> {
+        self.data.iter().chain(self.meta.get()).cloned().collect()
+    }
+}
+
 /// Drives the erasures of a node's shards until the node stops. `transport` is `None` on a standalone node.
-pub(crate) async fn run(shards: Vec<Arc<Shard>>, journal: Journal, transport: Option<Arc<dyn Transport>>) {
+pub(crate) async fn run(
+    shards: Vec<Arc<Shard>>,
+    meta: Arc<OnceLock<Arc<Shard>>>,
+    journal: Journal,
+    transport: Option<Arc<dyn Transport>>,
+) {
     // Search for copies of erased text concurrently with the cleanup. Running them in sequence could deadlock: this
     // node's cleanup may wait for another leader's search, while that leader's cleanup waits for this node's search.
     let search = Notify::new();
-    let cleaning = pin!(run_erasure_cleanup_loop(&shards, &journal, transport.as_deref(), &search));
+    let users = JournalUsers { data: &shards, meta: &meta };
+    let cleaning = pin!(run_erasure_cleanup_loop(&users, &journal, transport.as_deref(), &search));
     select(cleaning, pin!(copies::run_erased_copy_search_loop(&shards, &search))).await;
 }
 
 async fn run_erasure_cleanup_loop(
-    shards: &[Arc<Shard>],
+    users: &JournalUsers<'_>,
     journal: &Journal,
     transport: Option<&dyn Transport>,
     search: &Notify,
 ) {
-    while !shards.iter().any(|shard| shard.core.is_stopped()) {
+    while !users.data.iter().any(|shard| shard.core.is_stopped()) {
         // Read on a blocking thread, because the read waits for the state lock and would otherwise stall an async
         // worker.
-        let all = shards.to_vec();
+        let all = users.data.to_vec();
         let Ok(erasing) = runtime::blocking(move || shards_with_pending_erasures(all)).await else { return };
         let unclean: Vec<ReplicaWithErasedData> = erasing.iter().filter_map(replica_needing_cleanup).collect();
         if !unclean.is_empty() {
@@ -72,7 +91,7 @@ async fn run_erasure_cleanup_loop(
                     run_erasure_search_and_confirm_once(&erasing, transport, search).await;
                 }
             };
-            select(pin!(clean::clean(shards, journal, &unclean)), pin!(rounds)).await;
+            select(pin!(clean::clean(users, journal, &unclean)), pin!(rounds)).await;
         }
         run_erasure_search_and_confirm_once(&erasing, transport, search).await;
     }

@@ -1,0 +1,167 @@
+//! Opens the shards of a cluster node, which may be a founder or may have joined later.
+//!
+//! Invariants:
+//!
+//! - A node that its peers refuse fails without changing its data.
+//! - Replicas with a generation above 0 are created in the process that was admitted with that generation. A later start
+//!   may only complete that work, so a wiped journal never recreates a replica under its old id.
+
+use std::sync::Arc;
+
+use futures::future::{BoxFuture, try_join_all};
+use logstore::Journal;
+use logstore::id::{NodeId, ReplicaId, ShardId};
+use tokio::net::TcpListener;
+
+use super::membership::{MemberIdentity, Membership};
+use super::opening::{RemoteReplicas, ShardOpener};
+use super::peers::PeerConnections;
+use crate::raft::replica_id::{create_replica, stored_replica_id};
+use crate::raft::transport::Transport;
+use crate::rpc::{
+    ClusterIdentity, NodeIdAllocator, NodeLevel, PeerDirectory, Peering, Replicas, RequestHandler, RpcClient, RpcServer,
+};
+use crate::shard::{Sequencer, SequencerOptions, Startup};
+use crate::{Clock, Error, MOVE_BYTES_PER_SECOND, PeerList, Result, StorePeers};
+
+/// What a cluster node needs, besides its [`Peering`], to take part in membership changes.
+#[non_exhaustive]
+pub struct MemberOptions {
+    /// The format level of the node's data directory.
+    pub level: NodeLevel,
+    /// The peer list that `store_peers` last stored, or that came with the node's admission. With `None`, the node
+    /// starts from the list in its [`Peering`].
+    pub peers: Option<PeerList>,
+    /// Durably stores every newer peer list.
+    pub store_peers: Box<StorePeers>,
+    /// The generation that a join assigned to the node's replicas. Set it only in the process that made that join.
+    pub joined: Option<u32>,
+    /// The node's address, if it is no longer the one that its peers know.
+    pub new_address: Option<String>,
+    /// A fingerprint of the keys that sign tokens. A joining node must present the same.
+    pub common: String,
+    /// Rate limit for sending segments to replicas that catch up, in bytes per second.
+    pub move_bytes_per_second: u64,
+    /// Where the progress of the start is reported.
+    pub startup: Startup,
+}
+
+impl MemberOptions {
+    /// The options of a founding node that stores no peer list.
+    pub fn new(level: NodeLevel) -> MemberOptions {
+        MemberOptions {
+            level,
+            peers: None,
+            store_peers: Box::new(|_| Ok(())),
+            joined: None,
+            new_address: None,
+            common: String::new(),
+            move_bytes_per_second: MOVE_BYTES_PER_SECOND,
+            startup: Startup::default(),
+        }
+    }
+}
+
+impl Sequencer {
+    /// Opens the shards of a cluster node. Returns once this node has everything that the cluster had committed, so a
+    /// node that has just joined copies all shards first. Peers connect to `listener`.
+    ///
+    /// Fails with [`Error::Removed`] if the node has been removed. After [`Error::NoReplicas`] or
+    /// [`Error::ReplicaLost`], the node must join again with an empty journal.
+    // The future is boxed so that its body is not compiled again in every crate that awaits it (see `ShardOpener::open`).
+    #[inline(never)]
+    pub fn open_member(
+        options: SequencerOptions,
+        peering: Peering,
+        listener: TcpListener,
+        journal: Journal,
+        clock: Arc<dyn Clock>,
+        member: MemberOptions,
+    ) -> BoxFuture<'static, Result<Arc<Sequencer>>> {
+        Box::pin(connect_and_open(options, peering, listener, journal, clock, member))
+    }
+}
+
+async fn connect_and_open(
+    options: SequencerOptions,
+    peering: Peering,
+    listener: TcpListener,
+    journal: Journal,
+    clock: Arc<dyn Clock>,
+    member: MemberOptions,
+) -> Result<Arc<Sequencer>> {
+    let MemberOptions { level, peers, store_peers, joined, new_address, common, move_bytes_per_second, startup } = member;
+    peering.tls.as_ref().map_or(Ok(()), |tls| tls.check_own(peering.node))?;
+    let (cluster, founders) = (peering.cluster, peering.nodes.iter().map(|founder| founder.node).collect());
+    let stored = peers.unwrap_or_else(|| PeerList::new(0, peering.nodes.clone(), Vec::new()));
+    let replica = own_replica(&journal, peering.node, joined, &stored);
+    let peers = PeerDirectory::new(stored, store_peers);
+    let us = Arc::new(ClusterIdentity::for_member(peering, level, peers.clone(), new_address.clone()));
+    startup.set_peers(&us.nodes(), options.node);
+    let (replicas, questions) = (Replicas::with_journal(journal.clone()), RequestHandler::default());
+    let tonic = Arc::new(RpcClient::new(&us)?);
+    tonic.set_move_bytes_per_second(move_bytes_per_second);
+    let transport: Arc<dyn Transport> = tonic.clone();
+    let others = RemoteReplicas { voters: founders, transport: Some(transport), replicas: replicas.clone() };
+    let places = NodeIdAllocator::for_complete_cluster(us.peering(), options.shards);
+    // Nodes that start together send each other `Hello`, so each must be able to respond before it has replicas.
+    let answering = RpcServer::start(listener, us.clone(), replicas, questions.clone(), places, clock.clone());
+    tonic.check_accepted_by_peers().await?;
+    tonic.follow_peers();
+    let identity = MemberIdentity { cluster, replica: replica?, peers, new_address, common };
+    let opener = ShardOpener::begin(options, None, others, journal, clock)?.reporting_to(&startup);
+    let membership = Membership::new(identity, &opener);
+    let admits = Arc::downgrade(&membership);
+    questions.set_join_handler(Box::new(move |call| Box::pin(Membership::admit_while_running(admits.clone(), call))));
+    let sequencer = Arc::new(open_replicas(opener, membership).await?);
+    {
+        let mut running = sequencer.running.lock();
+        running.answering = Some(answering);
+        running.nodes = Some(Arc::new(PeerConnections { us, tonic, questions }));
+    }
+    Ok(sequencer)
+}
+
+/// The id of this node's replicas. `stored` is the peer list that the node had before it started.
+pub(crate) fn own_replica(journal: &Journal, node: NodeId, joined: Option<u32>, stored: &PeerList) -> Result<ReplicaId> {
+    let in_journal = journal.shards().into_iter().find_map(|shard| stored_replica_id(journal, shard, node));
+    let is_founder = stored.version == 0;
+    let assigned = joined.or(is_founder.then_some(0)).map(|generation| ReplicaId::new(node, generation));
+    in_journal.or(assigned).ok_or(Error::NoReplicas { node })
+}
+
+/// Opens the data shards, and starts the tasks that follow and change the cluster's membership.
+pub(crate) async fn open_replicas(opener: ShardOpener, membership: Arc<Membership>) -> Result<Sequencer> {
+    let replica = membership.replica();
+    let is_new = create_missing_replicas(&opener, replica).await?;
+    let opener = Arc::new(opener.for_replica(replica, is_new));
+    let tasks = membership.start(opener.clone(), is_new);
+    let opened = tokio::select! {
+        biased;
+        () = membership.until_removed() => Err(Error::Removed { node: replica.node() }),
+        opened = opener.open() => opened,
+    };
+    match opened {
+        Ok(mut sequencer) => {
+            membership.set_data_shards(sequencer.shards.clone());
+            sequencer.membership = Some(membership);
+            sequencer.running.get_mut().membership = Some(tasks);
+            Ok(sequencer)
+        }
+        Err(error) => {
+            tasks.stop().await;
+            Err(error)
+        }
+    }
+}
+
+/// Stores the id of every replica of a node that has joined, before any of them starts. Returns whether all of them are
+/// new, and so cannot have acknowledged anything.
+async fn create_missing_replicas(opener: &ShardOpener, replica: ReplicaId) -> Result<bool> {
+    if replica.generation() == 0 {
+        return Ok(false);
+    }
+    let shards = (0..opener.options.shards).map(ShardId).chain([ShardId::META]);
+    let created = try_join_all(shards.map(|shard| create_replica(&opener.journal, shard, replica))).await?;
+    Ok(created.into_iter().all(|is_created| is_created))
+}

@@ -1,0 +1,45 @@
+//! The controller: advances a drain or removal when the conditions for its next stage hold.
+//!
+//! It runs at the leader of the meta shard. Two controllers at once would do no harm, because every write is a
+//! compare-and-swap.
+
+use logstore::id::NodeId;
+
+use super::requests::advance_map;
+use super::{Membership, RETRY_DELAY};
+use crate::cluster::{ClusterMap, NodeState, lifecycle};
+use crate::runtime;
+use crate::shard::Shard;
+
+impl Membership {
+    /// Advances the change in progress whenever this node leads the meta shard. Runs forever.
+    pub(super) async fn control(&self, meta: &Shard) {
+        loop {
+            let map = self.until_map(needs_controller).await;
+            if meta.leads() {
+                let down = self.draining_nodes_that_are_down(&map).await;
+                let advance = |map: &ClusterMap| lifecycle::advance(map, |node| down.contains(&node));
+                if advance(&map) != *map {
+                    advance_map(meta, advance).await;
+                }
+            }
+            runtime::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn draining_nodes_that_are_down(&self, map: &ClusterMap) -> Vec<NodeId> {
+        let mut down = Vec::new();
+        for record in map.nodes().iter().filter(|record| record.state == NodeState::Draining) {
+            // A controller that has just started has not heard from any node yet, so it also asks.
+            if !self.clock.has_responded_recently(record.node) && !self.answers(record.node).await {
+                down.push(record.node);
+            }
+        }
+        down
+    }
+}
+
+/// Whether the controller has a step to make, or would have one if a draining node went down.
+fn needs_controller(map: &ClusterMap) -> bool {
+    lifecycle::advance(map, |_| true) != *map
+}

@@ -1,0 +1,151 @@
+//! The local replica of the meta shard: opens or founds it, and publishes the map that it holds.
+//!
+//! Invariants:
+//!
+//! - Nothing of the meta shard is stored or sent before the cluster has reached format level 5.
+//! - Only a node whose peer list is still that of the founders initializes the Raft group, so every node that does so
+//!   names the same voters.
+//! - The peer list follows the map before that map is published.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use logstore::id::ShardId;
+
+use super::{Membership, RETRY_DELAY};
+use crate::cluster::{ClusterMap, NodeRecord, placement};
+use crate::rpc::ClusterNode;
+use crate::shard::Shard;
+use crate::shard::host::bucket_table::ShardLayout;
+use crate::shard::host::opening::ShardOpener;
+use crate::shard::host::{RunningTasks, SHUTDOWN_TRANSFER_TIMEOUT};
+use crate::{Command, Error, Level, MapStep, PeerList, Result, runtime};
+
+/// The running replica of the meta shard.
+pub(super) struct MetaReplica {
+    pub(super) shard: Arc<Shard>,
+    running: RunningTasks,
+}
+
+impl MetaReplica {
+    /// Hands the leadership to another voter if there is one, and stops the replica.
+    pub(super) async fn stop(self) {
+        let MetaReplica { shard, running } = self;
+        let Some(group) = &shard.group else { return };
+        runtime::within(SHUTDOWN_TRANSFER_TIMEOUT, group.transfer_before_shutdown()).await;
+        shard.close();
+        for task in running.proposers {
+            task.done().await;
+        }
+        shard.core.stop();
+        for task in running.others {
+            task.done().await;
+        }
+        group.stop().await;
+    }
+}
+
+impl Membership {
+    /// Whether this node may have had a replica of the meta shard before this start. If the journal has data shards but
+    /// no meta shard, and the node has never seen a map, then it has not. Such a node need not ask its peers what it has
+    /// acknowledged, so a bare majority can found the meta shard.
+    pub(super) fn may_have_had_meta_replica(&self, opener: &ShardOpener) -> bool {
+        let stored = opener.journal.shards();
+        stored.is_empty() || stored.contains(&ShardId::META) || self.knows_of_a_map()
+    }
+
+    /// Starts the local replica, once the cluster has a meta shard or may found one.
+    pub(super) async fn open_meta_replica(&self, opener: &ShardOpener, may_have_lost_log: bool) -> Result<MetaReplica> {
+        if may_have_lost_log && self.identity.peers.current().nodes.len() > 1 {
+            opener.detect_lost_entries(ShardId::META).await?;
+        }
+        if !opener.journal.shards().contains(&ShardId::META) && !self.knows_of_a_map() {
+            self.until_level_allows_meta_shard().await;
+        }
+        let mut running = RunningTasks::default();
+        let shard = opener.start_meta_shard(&mut running).await?;
+        Ok(MetaReplica { shard, running })
+    }
+
+    fn knows_of_a_map(&self) -> bool {
+        self.identity.peers.current().version > 0
+    }
+
+    async fn until_level_allows_meta_shard(&self) {
+        let first = &self.until(|| self.data_shards.get()).await[0];
+        loop {
+            let mut applied = pin!(first.core.applied_signal().notified());
+            applied.as_mut().enable();
+            if first.level() >= Level::FIFTH {
+                return;
+            }
+            applied.await;
+            // A busy shard applies thousands of entries a second.
+            runtime::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Founds the meta shard, unless another node has done so. Returns once this replica has a map.
+    pub(super) async fn found_map(&self, meta: &Shard) {
+        while applied_map(meta).is_none() && !self.knows_of_a_map() {
+            if let Err(error) = self.try_to_found_map(meta).await {
+                tracing::debug!(%error, "cannot found the meta shard yet; will retry");
+            }
+            runtime::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn try_to_found_map(&self, meta: &Shard) -> Result<()> {
+        let shards = self.until(|| self.data_shards.get()).await;
+        let founders = self.identity.peers.current();
+        let (Some(group), Some(history), 0) = (&meta.group, shards[0].read(|state, _| state.history()), founders.version)
+        else {
+            return Ok(());
+        };
+        group.initialize(&founders.nodes.iter().map(|founder| founder.node).collect::<Vec<_>>()).await?;
+        if !meta.leads() {
+            return Ok(());
+        }
+        ShardLayout::without_buckets(history).initialize(meta).await?;
+        meta.raise_format_level(Level::FIFTH).await?;
+        let map = placement::found(&founders.nodes, self.replica(), shards.len() as u16);
+        let written = meta.execute(Command::Map(Box::new(MapStep::Write(map)))).await;
+        written.map(drop).map_err(|why| Error::Refused { shard: ShardId::META, why })
+    }
+
+    /// Publishes every map that the local replica applies. Runs forever.
+    pub(super) async fn publish_maps(&self, meta: &Arc<Shard>) {
+        loop {
+            let mut applied = pin!(meta.core.applied_signal().notified());
+            applied.as_mut().enable();
+            if let Some(map) = applied_map(meta).filter(|map| Some(map) != self.published_map().as_ref()) {
+                self.identity.peers.adopt(peer_list(&map)).await;
+                metrics::gauge!("skein_moves_in_progress").set(map.moves_in_progress() as f64);
+                let _ = self.meta.set(meta.clone());
+                self.map.send_replace(Some(map));
+                self.changed.notify_waiters();
+            }
+            applied.await;
+        }
+    }
+}
+
+/// The map in the state of the local replica. It may be newer than the published one.
+pub(super) fn applied_map(meta: &Shard) -> Option<Arc<ClusterMap>> {
+    meta.read(|state, _| state.cluster_map().cloned())
+}
+
+/// The map as of a linearizable read. `None` if the meta shard has no leader, or has not been founded.
+pub(super) async fn current_map(meta: &Shard) -> Option<Arc<ClusterMap>> {
+    meta.read_barrier().await.ok()?;
+    applied_map(meta)
+}
+
+/// The peer list that follows from a map.
+pub(super) fn peer_list(map: &ClusterMap) -> PeerList {
+    let peer = |record: &NodeRecord| ClusterNode { node: record.node, address: record.address.clone(), key: record.key };
+    let removed = map.removed().iter().map(|removed| removed.node).collect();
+    let mut list = PeerList::new(map.version(), map.nodes().iter().map(peer).collect(), removed);
+    list.moved = map.nodes().iter().filter(|record| record.has_moved).map(|record| record.node).collect();
+    list
+}

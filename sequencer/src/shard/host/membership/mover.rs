@@ -1,0 +1,108 @@
+//! The mover: changes the Raft membership of one shard, at its leader, until it matches the plan.
+//!
+//! ```text
+//!   read the membership --> read the plan (linearizable) --> one step, on the condition that membership and term
+//!            ^                                               are unchanged; the last one is reported
+//!            '-------------------------------------------------------------'
+//! ```
+//!
+//! Invariants:
+//!
+//! - No step of an older plan takes effect after a shard has reported a plan as reached. Before the report, the leader
+//!   commits the membership once more. A step that was decided earlier then fails its condition, and a step that is
+//!   decided later reads that plan or a newer one.
+//! - A learner becomes a voter only when it has caught up, and the voters change only if a majority of the new set
+//!   answers. A change therefore does not stall a shard that was serving.
+
+use std::collections::BTreeSet;
+
+use futures::future::{join, join_all};
+use logstore::id::ReplicaId;
+
+use super::meta::current_map;
+use super::{Membership, RETRY_DELAY};
+use crate::cluster::moves::{Move, next_move};
+use crate::cluster::placement;
+use crate::cluster::plants::{Plant, is_planted};
+use crate::raft::change::{ChangeFailed, MembershipView};
+use crate::raft::group::Group;
+use crate::shard::Shard;
+use crate::{Command, MapStep, runtime};
+
+impl Membership {
+    /// Keeps the members and the leader of `shard` in line with the map. Runs forever.
+    pub(super) async fn move_replicas(&self, shard: &Shard, meta: &Shard) {
+        let Some(group) = &shard.group else { return };
+        join(self.steer_leadership(group), self.follow_plans(group, meta)).await;
+    }
+
+    /// Tells the replica which nodes should and should not lead. The Raft ticker makes the transfers.
+    async fn steer_leadership(&self, group: &Group) {
+        let mut version = 0;
+        loop {
+            let map = self.until_map(|map| map.version() != version).await;
+            version = map.version();
+            group.set_excluded_leaders(placement::excluded_leaders(&map));
+            group.set_preferred_leader(placement::preferred_leader(&map, group.shard()));
+        }
+    }
+
+    async fn follow_plans(&self, group: &Group, meta: &Shard) {
+        loop {
+            self.until_map(|map| map.plan.is_pending(group.shard())).await;
+            match take_step(group, meta).await {
+                Ok(true) => continue,
+                Ok(false) => {}
+                Err(error) => tracing::debug!(shard = group.shard().0, %error, "a membership change failed; will retry"),
+            }
+            runtime::sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+/// Takes the next step if this node leads the shard. Returns whether it changed the membership.
+async fn take_step(group: &Group, meta: &Shard) -> Result<bool, ChangeFailed> {
+    let view = group.membership();
+    if group.leading_term() != Some(view.term) {
+        return Ok(false);
+    }
+    if view.is_joint() && view.is_committed {
+        // This needs no plan, so the shard does not stay joint while the meta shard is unavailable.
+        return group.finish_joint_change(&view).await.map(|()| true);
+    }
+    let Some(map) = current_map(meta).await else { return Ok(false) };
+    let step = next_move(&map.plan, group.shard(), &view, group.replica());
+    match &step {
+        Move::RemoveLearners(learners) => group.remove_learners(&view, learners.clone()).await?,
+        Move::AddLearner(learner) => group.add_learner(&view, *learner).await?,
+        Move::FinishJointChange => group.finish_joint_change(&view).await?,
+        Move::SetVoters(voters) if are_ready_to_vote(group, &view, voters).await => {
+            group.set_voters(&view, voters.clone()).await?;
+        }
+        Move::SetVoters(_) | Move::Wait => return Ok(false),
+        Move::Report => {
+            group.repeat_membership(&view).await?;
+            // If the report is lost, the shard stays pending and its leader reports again.
+            let report = MapStep::Reached { shard: group.shard(), plan: map.plan.number };
+            let _ = meta.execute(Command::Map(Box::new(report))).await;
+            return Ok(false);
+        }
+    }
+    tracing::debug!(shard = group.shard().0, ?step, "changed the members of a shard");
+    Ok(true)
+}
+
+/// Whether every new voter has caught up, and a majority of all `voters` answers.
+async fn are_ready_to_vote(group: &Group, view: &MembershipView, voters: &BTreeSet<ReplicaId>) -> bool {
+    let is_ready = |voter: ReplicaId| async move {
+        match view.is_voter(voter) {
+            true => voter == group.replica() || group.applied_by(voter).await.is_some(),
+            false => voter == group.replica() || group.has_caught_up(voter).await,
+        }
+    };
+    let ready = join_all(voters.iter().copied().map(is_ready)).await;
+    let are_new_voters_ready = voters.iter().zip(&ready).all(|(voter, is_ready)| *is_ready || view.is_voter(*voter));
+    let is_majority_ready = ready.iter().filter(|is_ready| **is_ready).count() * 2 > voters.len();
+    are_new_voters_ready && is_majority_ready || is_planted(Plant::PromoteBeforeCatchUp)
+}
+

@@ -1,0 +1,67 @@
+//! A node's reports about itself: that it has caught up, that it is drained, and that it has a new address.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+
+use super::requests::advance_map;
+use super::{Membership, RETRY_DELAY};
+use crate::cluster::{ClusterMap, NodeRecord, NodeState, lifecycle};
+use crate::runtime::{self, Instant};
+use crate::shard::Shard;
+
+/// How long a drain waits for gateways and clients to move to other nodes.
+const CLIENT_MOVE_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl Membership {
+    /// Makes this node's reports whenever the map calls for one. Runs forever.
+    pub(super) async fn report_own_state(&self, meta: &Arc<Shard>) {
+        let shards = self.until(|| self.data_shards.get()).await;
+        loop {
+            self.until_map(|map| self.own_record(map).is_some_and(|record| self.owes_report(record))).await;
+            let since = Instant::runtime_now();
+            while let Some(record) = self.published_map().and_then(|map| self.own_record(&map).cloned())
+                && self.owes_report(&record)
+            {
+                self.report_if_ready(&record, since, shards, meta).await;
+                runtime::sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+
+    async fn report_if_ready(&self, record: &NodeRecord, since: Instant, shards: &[Arc<Shard>], meta: &Shard) {
+        if let Some(address) = self.unrecorded_address(record) {
+            return advance_map(meta, |map| lifecycle::change_address(map, self.replica(), address)).await;
+        }
+        let is_ready = match record.state {
+            NodeState::Joining => has_caught_up(shards).await,
+            _ => !meta.leads() && !shards.iter().any(|shard| shard.leads()) && self.have_clients_moved(since),
+        };
+        if is_ready {
+            advance_map(meta, |map| lifecycle::report(map, self.replica(), record.state)).await;
+        }
+    }
+
+    /// This node's record. `None` if the map is older than this node's admission, or if the node has been removed.
+    fn own_record<'a>(&self, map: &'a ClusterMap) -> Option<&'a NodeRecord> {
+        map.node(self.node()).filter(|record| record.replica() == self.replica())
+    }
+
+    fn owes_report(&self, record: &NodeRecord) -> bool {
+        matches!(record.state, NodeState::Joining | NodeState::Draining) || self.unrecorded_address(record).is_some()
+    }
+
+    fn unrecorded_address(&self, record: &NodeRecord) -> Option<&str> {
+        self.identity.new_address.as_deref().filter(|address| *address != record.address)
+    }
+
+    fn have_clients_moved(&self, since: Instant) -> bool {
+        self.clients.get().is_none_or(|count| count() == 0) || Instant::runtime_now() - since >= CLIENT_MOVE_TIMEOUT
+    }
+}
+
+/// Whether every replica applies, within the time limit of a read, everything that its leader has committed.
+async fn has_caught_up(shards: &[Arc<Shard>]) -> bool {
+    join_all(shards.iter().map(|shard| shard.read_barrier())).await.iter().all(Result::is_ok)
+}

@@ -1,0 +1,155 @@
+//! Writes to the cluster map: operators' changes, joins, and the compare-and-swap that every writer uses.
+//!
+//! Invariant: a rule is evaluated on a linearizable read of the map, and its result is stored only if no other write
+//! came in between.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::future::join_all;
+use logstore::id::NodeId;
+
+use super::Membership;
+use super::meta::{current_map, peer_list};
+use crate::cluster::{Change, ChangeProgress, ChangeRefused, ClusterMap, Health, admission, change};
+use crate::rpc::{Admission, JoinCall, JoinError};
+use crate::shard::{Sequencer, Shard};
+use crate::{Command, Level, MapStep, Outcome, PeerList, runtime};
+
+/// How often a write is attempted when other writers get in between.
+const WRITE_ATTEMPTS_MAX: usize = 16;
+/// A node that does not answer within this time counts as down when a change is checked.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a change waits for the first map, which appears moments after an upgrade or a start.
+const FIRST_MAP_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Sequencer {
+    /// Starts a change of the cluster's nodes, or with `dry_run` only checks it. Returns once the change is recorded.
+    /// The cluster then carries it out by itself, whichever nodes restart.
+    pub async fn change_cluster(&self, change: Change, dry_run: bool) -> Result<ChangeProgress, ChangeRefused> {
+        let membership = self.membership.as_ref().ok_or(ChangeRefused::NotACluster)?;
+        let meta = membership.meta_shard_for_changes().await?;
+        let before = current_map(meta).await.ok_or(ChangeRefused::Unavailable)?;
+        let health = membership.check_health(&before).await;
+        let decide = |map: &ClusterMap| change::decide(map, change, &health);
+        let after = match dry_run {
+            true => decide(&before)?,
+            false => update_map(meta, decide).await.ok_or(ChangeRefused::Unavailable)??,
+        };
+        after.progress(change.node()).ok_or(ChangeRefused::UnknownNode(change.node()))
+    }
+
+    /// The progress of the latest change of `node`, from a linearizable read of the cluster map.
+    pub async fn change_progress(&self, node: NodeId) -> Result<ChangeProgress, ChangeRefused> {
+        let membership = self.membership.as_ref().ok_or(ChangeRefused::NotACluster)?;
+        let map = current_map(membership.meta_shard_for_changes().await?).await.ok_or(ChangeRefused::Unavailable)?;
+        map.progress(node).ok_or(ChangeRefused::UnknownNode(node))
+    }
+}
+
+impl Membership {
+    /// Like [`Membership::admit`], for a handler that may outlive the node's shards.
+    pub(crate) async fn admit_while_running(membership: Weak<Self>, call: JoinCall) -> Result<Admission, JoinError> {
+        let membership = membership.upgrade().ok_or_else(|| JoinError::Unreachable("the node is stopping".into()))?;
+        membership.admit(call).await
+    }
+
+    /// Answers a request to join the cluster.
+    pub(crate) async fn admit(&self, call: JoinCall) -> Result<Admission, JoinError> {
+        if let Some(admission) = self.admit_late_founder(&call) {
+            return Ok(admission);
+        }
+        let meta = self.meta_shard_for_changes().await.map_err(join_error)?;
+        if call.request.common != self.identity.common {
+            let why = "the joining node's token keys differ from the cluster's: copy the keys/ directory from a member";
+            return Err(JoinError::Refused(why.into()));
+        }
+        let unavailable = || join_error(ChangeRefused::Unavailable);
+        let before = current_map(meta).await.ok_or_else(unavailable)?;
+        let health = self.check_health(&before).await;
+        let map = update_map(meta, |map| admission::admit(map, &call, &health)).await.ok_or_else(unavailable)??;
+        let record = map.nodes().iter().find(|record| record.key == call.request.key).ok_or_else(unavailable)?;
+        tracing::info!(node = record.node.0, generation = record.generation, "admitted a node to the cluster");
+        self.admission(record.node, record.generation, peer_list(&map)).ok_or_else(unavailable)
+    }
+
+    /// A founder that was down when the last node joined the new cluster asks for the list of nodes again.
+    fn admit_late_founder(&self, call: &JoinCall) -> Option<Admission> {
+        let peers = self.identity.peers.current();
+        let node = peers.nodes.iter().find(|peer| peer.key == call.request.key)?.node;
+        let is_founder = match self.published_map() {
+            Some(map) => map.node(node).is_some_and(|record| record.generation == 0 && record.key == call.request.key),
+            None => peers.version == 0,
+        };
+        let is_certified = call.certified.is_none_or(|certified| certified == node);
+        self.admission(node, 0, PeerList::clone(&peers)).filter(|_| is_founder && is_certified)
+    }
+
+    /// `None` while the data shards are opening.
+    fn admission(&self, node: NodeId, generation: u32, peers: PeerList) -> Option<Admission> {
+        let shards = self.data_shards.get()?;
+        let (history, level) = shards[0].read(|state, _| (state.history(), state.level()));
+        let (cluster, shards) = (self.identity.cluster, shards.len() as u16);
+        Some(Admission { cluster, history: history?, node, generation, shards, level, peers })
+    }
+
+    async fn meta_shard_for_changes(&self) -> Result<&Arc<Shard>, ChangeRefused> {
+        let first = &self.data_shards.get().ok_or(ChangeRefused::Unavailable)?[0];
+        if first.level() < Level::FIFTH {
+            first.read_barrier().await.map_err(|_| ChangeRefused::Unavailable)?;
+        }
+        if first.level() < Level::FIFTH {
+            return Err(ChangeRefused::NeedsUpgrade);
+        }
+        runtime::within(FIRST_MAP_TIMEOUT, self.until(|| self.meta_shard())).await.ok_or(ChangeRefused::Unavailable)
+    }
+
+    /// Asks every node of the map for its condition.
+    async fn check_health(&self, map: &ClusterMap) -> Health {
+        let nodes: Vec<NodeId> = map.nodes().iter().map(|record| record.node).collect();
+        let answers = join_all(nodes.iter().map(|node| self.answers(*node))).await;
+        let answering = nodes.into_iter().zip(answers).filter(|(_, answers)| *answers).map(|(node, _)| node).collect();
+        Health { answering, ..Health::default() }
+    }
+
+    /// Whether `node` answers a call now.
+    pub(super) async fn answers(&self, node: NodeId) -> bool {
+        match &self.transport {
+            Some(transport) if node != self.node() => {
+                runtime::within(HEALTH_TIMEOUT, transport.read_clock(node)).await.flatten().is_some()
+            }
+            _ => node == self.node(),
+        }
+    }
+}
+
+/// Applies `rule` to the current map and stores the result, if that differs. Returns the new map, or the rule's refusal.
+/// `None` if the meta shard is unavailable, in which case the write may or may not have happened.
+pub(super) async fn update_map<E>(
+    meta: &Shard,
+    rule: impl Fn(&ClusterMap) -> Result<ClusterMap, E>,
+) -> Option<Result<ClusterMap, E>> {
+    for _ in 0..WRITE_ATTEMPTS_MAX {
+        let before = current_map(meta).await?;
+        let after = match rule(&before) {
+            Ok(after) if after != *before => ClusterMap { version: before.version + 1, ..after },
+            unchanged_or_refused => return Some(unchanged_or_refused),
+        };
+        if meta.execute(Command::Map(Box::new(MapStep::Write(after.clone())))).await.ok()? == Outcome::Done {
+            return Some(Ok(after));
+        }
+    }
+    None
+}
+
+/// Like [`update_map`], for a rule that refuses nothing. The caller notices a failure by the unchanged map.
+pub(super) async fn advance_map(meta: &Shard, rule: impl Fn(&ClusterMap) -> ClusterMap) {
+    update_map(meta, |map| Ok::<_, std::convert::Infallible>(rule(map))).await;
+}
+
+fn join_error(refused: ChangeRefused) -> JoinError {
+    match refused {
+        ChangeRefused::Unavailable => JoinError::Unreachable(refused.to_string()),
+        _ => JoinError::Refused(refused.to_string()),
+    }
+}
