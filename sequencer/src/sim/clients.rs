@@ -83,13 +83,18 @@ impl Client {
     }
 
     /// Writes until the deadline, then continues until every message is stored, which happens once faults stop.
-    pub(crate) async fn write(mut self, until: Duration) -> ClientStats {
-        while Simulation::elapsed() < until || self.sent.iter().any(|(_, stored)| stored.is_none()) {
+    pub(crate) async fn write(self, until: Duration) -> ClientStats {
+        self.write_while(move || Simulation::elapsed() < until).await
+    }
+
+    /// Like [`Client::write`], for as long as `goes_on` returns true.
+    pub(crate) async fn write_while(mut self, goes_on: impl Fn() -> bool) -> ClientStats {
+        while goes_on() || self.sent.iter().any(|(_, stored)| stored.is_none()) {
             self.connect();
             while let Ok(answer) = self.answers.try_recv() {
                 self.handle_response(answer);
             }
-            if Simulation::elapsed() < until && self.next == self.sent.len() {
+            if goes_on() && self.next == self.sent.len() {
                 self.create_messages(1 + (Simulation::draw() % 3) as usize);
             }
             if !self.is_broken && self.in_flight < MESSAGES_IN_FLIGHT_MAX && self.next < self.sent.len() {

@@ -15,6 +15,7 @@ use tokio::sync::{Notify, oneshot};
 use super::clocks::WallClock;
 use super::faults::FaultTarget;
 use super::invariants::{Ack, Invariants};
+use super::members::{Members, NodeFiles, run_member};
 use super::network::{Net, SimulatedTransport};
 use super::try_open_journal;
 use crate::rpc::Replicas;
@@ -29,7 +30,7 @@ const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
 /// that a node that was down can still receive the entries it missed before they are purged.
 pub(crate) const SEGMENT_THRESHOLD_BYTES: u64 = 40 << 10;
 
-fn options(node: NodeId) -> SequencerOptions {
+pub(super) fn options(node: NodeId) -> SequencerOptions {
     SequencerOptions {
         node,
         shards: 2,
@@ -53,9 +54,9 @@ fn options(node: NodeId) -> SequencerOptions {
 
 /// The simulated machines and their network.
 pub(crate) struct Cluster {
-    nodes: Vec<NodeId>,
+    pub(super) nodes: Vec<NodeId>,
     pub(crate) net: Arc<Net>,
-    machines: BTreeMap<NodeId, MachineState>,
+    pub(super) machines: BTreeMap<NodeId, MachineState>,
     pub(crate) open: Arc<RunningNodes>,
     /// The only node whose disk may fail. If a second disk failed, data stored on a majority could be lost.
     unsound: Option<NodeId>,
@@ -63,10 +64,12 @@ pub(crate) struct Cluster {
 
 /// The parts of a machine that survive a power loss.
 #[derive(Clone, Default)]
-struct MachineState {
-    disk: FaultyDisk,
+pub(super) struct MachineState {
+    pub(super) disk: FaultyDisk,
     clock: WallClock,
     is_rotten: bool,
+    /// The node's files beside its log. `None` in a cluster whose members never change.
+    pub(super) files: Option<Arc<Mutex<NodeFiles>>>,
 }
 
 /// The sequencers that are currently running, and the observations collected from them for the invariant checks.
@@ -74,6 +77,7 @@ struct MachineState {
 pub(crate) struct RunningNodes {
     sequencers: Mutex<BTreeMap<NodeId, Arc<Sequencer>>>,
     seen: Mutex<Observations>,
+    pub(super) members: Members,
 }
 
 #[derive(Default)]
@@ -84,11 +88,23 @@ struct Observations {
     gave_up: usize,
 }
 
+impl MachineState {
+    /// A machine with an empty disk and a correct clock.
+    pub(super) fn with_files(files: Option<NodeFiles>) -> MachineState {
+        MachineState { files: files.map(|files| Arc::new(Mutex::new(files))), ..MachineState::default() }
+    }
+}
+
 impl Cluster {
     /// Creates the machines and powers them all on.
     pub(crate) fn start(nodes: u64) -> Cluster {
+        Cluster::start_with_files(nodes, |_| None)
+    }
+
+    /// Like [`Cluster::start`], with these files on each machine.
+    pub(super) fn start_with_files(nodes: u64, files: impl Fn(NodeId) -> Option<NodeFiles>) -> Cluster {
         let nodes: Vec<NodeId> = (1..=nodes).map(NodeId).collect();
-        let machines = nodes.iter().map(|node| (*node, MachineState::default())).collect();
+        let machines = nodes.iter().map(|node| (*node, MachineState::with_files(files(*node)))).collect();
         let (net, open) = Default::default();
         let cluster = Cluster { nodes, net, machines, open, unsound: None };
         cluster.nodes.iter().for_each(|node| cluster.power_on(*node));
@@ -98,6 +114,15 @@ impl Cluster {
     /// Sets a machine's clock offset.
     pub(crate) fn set_clock(&self, node: NodeId, ahead_ms: i64) {
         self.machines[&node].clock.set_ahead(ahead_ms);
+    }
+
+    /// Makes one node's clock wrong by up to an hour in either direction. Before that, it corrects all clocks and gives
+    /// the nodes time to see that their clocks agree.
+    pub(crate) async fn skew_one_clock(&self, node: NodeId) {
+        const HOUR_MS: i64 = 3_600_000;
+        self.nodes.iter().for_each(|other| self.set_clock(*other, 0));
+        Simulation::sleep(Duration::from_millis(1_500)).await;
+        self.set_clock(node, (Simulation::draw() % (2 * HOUR_MS as u64)) as i64 - HOUR_MS);
     }
 
     /// Corrupts one byte of a file on a powered-off machine. The node may then refuse to start, or serve what is
@@ -208,6 +233,7 @@ impl FaultTarget for Cluster {
     }
 
     fn power_off(&mut self, node: NodeId) {
+        self.open.members.observe(&self.net);
         self.net.disconnect_node(node);
         let gone = self.open.unregister_node(node);
         Simulation::cut_power(Machine(node.0));
@@ -230,7 +256,8 @@ impl FaultTarget for Cluster {
     }
 }
 
-/// Runs a node from power-on to power-off. A node with a corrupt disk exits when it finds that it cannot continue.
+/// Runs a node from power-on to power-off. A node exits when it has been removed, or when it cannot continue
+/// because its disk is corrupt.
 async fn run_node(node: NodeId, voters: Vec<NodeId>, parts: MachineState, net: Arc<Net>, open: Arc<RunningNodes>) {
     let failed = Arc::new(Notify::new());
     let lived = async {
@@ -239,14 +266,18 @@ async fn run_node(node: NodeId, voters: Vec<NodeId>, parts: MachineState, net: A
         net.connect_node(node, replicas.clone(), clock.clone());
         let transport = Some(Arc::new(SimulatedTransport::new(node, net.clone())) as Arc<_>);
         let others = RemoteReplicas { voters, transport, replicas };
+        if let Some(files) = &parts.files {
+            run_member(node, files, others, journal, clock, &net, &open).await;
+            return Ok(());
+        }
         let opened = Sequencer::open_with(options(node), others, journal, clock).await;
         open.register_node(node, opened.map_err(|error| error.to_string())?);
         failed.notified().await;
         Err::<(), _>("a journal file cannot be written".to_string())
     };
     let ended = lived.await;
-    assert!(parts.is_rotten, "node {node} stopped although its disk is not corrupt: {ended:?}");
-    open.seen.lock().gave_up += 1;
+    assert!(ended.is_ok() || parts.is_rotten, "node {node} stopped although its disk is not corrupt: {ended:?}");
+    open.seen.lock().gave_up += usize::from(ended.is_err());
     net.disconnect_node(node);
     drop(open.unregister_node(node));
     Simulation::cut_power(Machine(node.0));
@@ -316,7 +347,7 @@ impl RunningNodes {
         self.seen.lock().invariants.redelivered_effect_count()
     }
 
-    fn register_node(&self, node: NodeId, sequencer: Arc<Sequencer>) {
+    pub(super) fn register_node(&self, node: NodeId, sequencer: Arc<Sequencer>) {
         let tails = sequencer.shards().iter().map(|shard| ((node, shard.id()), shard.tail(LogIndex(0))));
         self.seen.lock().tails.extend(tails);
         self.sequencers.lock().insert(node, sequencer);
@@ -325,6 +356,7 @@ impl RunningNodes {
     /// Unregisters a node's sequencer. The caller drops it once its tasks are gone.
     fn unregister_node(&self, node: NodeId) -> Option<Arc<Sequencer>> {
         self.check_new_entries();
+        self.members.unregister(node);
         self.seen.lock().tails.retain(|(of, _), _| *of != node);
         self.sequencers.lock().remove(&node)
     }

@@ -6,10 +6,12 @@
 //! | `clocks` | the true time, and machines' wall clocks |
 //! | `faults`, `corruption` | temporary faults, and disk corruption |
 //! | `cluster` | whole sequencers on faulty machines |
+//! | `members`, `changes` | nodes that join and leave, and an operator who changes them under faults |
 //! | `clients`, `claims` | workloads |
 //! | `invariants` | the checks, one per file |
 //! | `scenarios` | the tests, built from the parts above |
 
+pub(crate) mod changes;
 pub(crate) mod claims;
 pub(crate) mod clients;
 pub(crate) mod clocks;
@@ -17,6 +19,7 @@ pub(crate) mod cluster;
 mod corruption;
 pub(crate) mod faults;
 pub(crate) mod invariants;
+pub(crate) mod members;
 pub(crate) mod network;
 mod scenarios;
 

@@ -74,6 +74,11 @@ impl Net {
         self.lives.lock().remove(&node);
     }
 
+    /// The Raft groups of a shard that are running, on nodes that are starting too.
+    pub(crate) fn groups(&self, shard: ShardId) -> Vec<Group> {
+        self.lives.lock().values().filter_map(|life| life.replicas.group(shard)).collect()
+    }
+
     /// Delays a message, and loses it if the link is cut.
     async fn transmit(&self, from: NodeId, to: Replica) -> Result<(), RpcError> {
         let rare = Simulation::draw().is_multiple_of(50);

@@ -4,6 +4,7 @@
 mod accounts_created;
 mod acknowledged;
 mod effects_arrive_once;
+mod membership;
 mod monotonic_time;
 mod no_gaps;
 mod one_order;
@@ -20,6 +21,7 @@ use crate::shard::Sequencer;
 use crate::tail::TailBatch;
 
 pub(crate) use acknowledged::Ack;
+pub(crate) use membership::MembershipChecker;
 pub(crate) use same_state::digests;
 pub(crate) use senders_order::body;
 

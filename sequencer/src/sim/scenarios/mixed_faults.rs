@@ -16,7 +16,6 @@ use crate::sim::{PrintSeedOnPanic, seeds};
 const FAULT_PHASE: Duration = Duration::from_secs(12);
 /// Time allowed for recovery after all faults are healed.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(20);
-const HOUR_MS: i64 = 3_600_000;
 
 /// The result of one simulation run.
 #[derive(Debug, PartialEq, Eq)]
@@ -38,7 +37,7 @@ struct RunResult {
 async fn inject_any_fault(cluster: &mut Cluster) {
     let node = cluster.nodes()[(Simulation::draw() % cluster.nodes().len() as u64) as usize];
     match Simulation::draw() % 10 {
-        0 | 1 => skew_one_node_clock(cluster, node).await,
+        0 | 1 => cluster.skew_one_clock(node).await,
         2 => {
             cluster.power_off(node);
             cluster.corrupt_disk(node);
@@ -47,14 +46,6 @@ async fn inject_any_fault(cluster: &mut Cluster) {
         3 => cluster.replace_disk(node),
         _ => inject_random_fault(cluster).await,
     }
-}
-
-/// Makes one node's clock wrong by up to an hour in either direction. Before that, it corrects all clocks and gives the
-/// nodes time to see that their clocks agree.
-async fn skew_one_node_clock(cluster: &Cluster, node: NodeId) {
-    cluster.nodes().iter().for_each(|other| cluster.set_clock(*other, 0));
-    Simulation::sleep(Duration::from_millis(1_500)).await;
-    cluster.set_clock(node, (Simulation::draw() % (2 * HOUR_MS as u64)) as i64 - HOUR_MS);
 }
 
 async fn run_scenario(nodes: u64) -> RunResult {

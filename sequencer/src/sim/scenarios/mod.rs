@@ -4,6 +4,7 @@
 mod catch_up;
 mod clock_skew;
 mod effects;
+mod membership;
 mod mixed_faults;
 mod replica_changes;
 mod shutdown;

@@ -1,0 +1,85 @@
+//! Membership changes are safe:
+//!
+//! - A term of a shard has at most one leader.
+//! - A replica id is created once.
+//! - A learner becomes a voter only when it has the log up to the entry that added it.
+//! - A node deletes its replicas only after every shard has committed a membership without it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use logstore::id::{LogIndex, NodeId, ReplicaId, ShardId};
+
+use crate::raft::change::MembershipView;
+use crate::raft::group::Group;
+
+/// Checks samples of the replicas' memberships.
+#[derive(Default)]
+pub(crate) struct MembershipChecker {
+    created: BTreeSet<ReplicaId>,
+    shards: BTreeMap<ShardId, ShardHistory>,
+}
+
+#[derive(Default)]
+struct ShardHistory {
+    leaders: BTreeMap<u64, ReplicaId>,
+    /// The newest membership that any replica knew to be committed.
+    committed: Option<MembershipView>,
+    /// For each replica, the index of the first committed membership in which it was seen as a learner.
+    added_at: BTreeMap<ReplicaId, LogIndex>,
+    /// The highest index that each replica's log has had.
+    reached: BTreeMap<ReplicaId, LogIndex>,
+}
+
+impl MembershipChecker {
+    /// Records that a node creates its replicas in an empty journal.
+    pub(crate) fn observe_creation(&mut self, replica: ReplicaId) {
+        assert!(self.created.insert(replica), "replica id {replica:?} is used for a second log");
+    }
+
+    /// Checks the running replicas of one shard.
+    pub(crate) fn observe_shard(&mut self, shard: ShardId, groups: &[Group]) {
+        let history = self.shards.entry(shard).or_default();
+        for group in groups {
+            let reached = history.reached.entry(group.replica()).or_default();
+            *reached = group.status().last_index.max(*reached);
+            if let Some(term) = group.leading_term() {
+                let leader = *history.leaders.entry(term).or_insert(group.replica());
+                assert_eq!(leader, group.replica(), "shard {shard} has two leaders in term {term}");
+            }
+        }
+        groups.iter().for_each(|group| history.observe_membership(shard, group.membership()));
+    }
+
+    /// Records that a node deletes its replicas.
+    pub(crate) fn observe_deletion(&self, node: NodeId) {
+        for (shard, history) in &self.shards {
+            let is_member = history.committed.as_ref().is_some_and(|view| view.replica_on(node).is_some());
+            assert!(!is_member, "node {node} deletes its replica of shard {shard} before its removal is committed");
+        }
+    }
+
+    /// A number that rises whenever a shard commits a new membership.
+    pub(crate) fn committed_changes(&self) -> u64 {
+        self.shards.values().filter_map(|history| history.committed.as_ref()).map(|view| view.index.0).sum()
+    }
+}
+
+impl ShardHistory {
+    fn observe_membership(&mut self, shard: ShardId, view: MembershipView) {
+        // The founders vote from the start.
+        for voter in view.voter_sets.iter().flatten().filter(|voter| voter.generation() > 0) {
+            let needed = self.added_at.get(voter).copied().unwrap_or(LogIndex(1));
+            let reached = self.reached.get(voter).copied().unwrap_or_default();
+            assert!(reached >= needed, "{voter:?} votes in shard {shard} before it has caught up: {reached} < {needed}");
+        }
+        if view.is_committed && self.committed.as_ref().is_none_or(|newest| newest.index < view.index) {
+            for learner in &view.learners {
+                let was_member = self.committed.as_ref().is_some_and(|before| before.contains(*learner));
+                if !was_member {
+                    self.added_at.insert(*learner, view.index);
+                }
+            }
+            self.committed = Some(view);
+        }
+    }
+}

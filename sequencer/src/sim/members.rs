@@ -1,0 +1,237 @@
+//! Simulated nodes that join and leave a cluster. This module does what a server does around its sequencer: it keeps the
+//! node's key and peer list, joins when it has no replicas, and exits when it has been removed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use logstore::Journal;
+use logstore::id::{NodeId, ReplicaId, ShardId};
+use logstore::io::faulty::FaultyDisk;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use super::cluster::{Cluster, MachineState, RunningNodes, options};
+use super::faults::FaultTarget;
+use super::invariants::MembershipChecker;
+use super::network::Net;
+use crate::cluster::ClusterMap;
+use crate::rpc::{JoinCall, PeerDirectory};
+use crate::runtime::{self, Machine, Simulation};
+use crate::shard::RemoteReplicas;
+use crate::shard::host::member::{open_replicas, own_replica};
+use crate::shard::host::membership::{MemberIdentity, Membership};
+use crate::shard::host::opening::ShardOpener;
+use crate::{Clock, ClusterNode, Error, JoinError, JoinRequest, PeerList};
+
+/// The shards of a simulated node, the meta shard included.
+pub(crate) const ALL_SHARDS: [ShardId; 3] = [ShardId(0), ShardId(1), ShardId::META];
+/// How often a node asks a peer for its peer list, and repeats a request to join.
+const PEER_CALL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The files of a data directory beside the log. Every write to them is atomic and durable.
+pub(super) struct NodeFiles {
+    key: u128,
+    /// The key that the node had before it lost its replicas.
+    former_key: Option<u128>,
+    /// `None` until the node has been admitted with its current key.
+    peers: Option<PeerList>,
+    is_removed: bool,
+}
+
+/// The nodes that are running or starting, and the checks of their memberships.
+#[derive(Default)]
+pub(super) struct Members {
+    running: Mutex<BTreeMap<NodeId, (Arc<Membership>, PeerDirectory)>>,
+    checker: Mutex<MembershipChecker>,
+}
+
+impl NodeFiles {
+    fn empty() -> NodeFiles {
+        NodeFiles { key: u128::from(Simulation::draw()) << 64, former_key: None, peers: None, is_removed: false }
+    }
+}
+
+impl Cluster {
+    /// Founds a cluster whose members can change, once its format level has been raised.
+    pub(crate) fn found(nodes: u64) -> Cluster {
+        let founder = |node: NodeId| ClusterNode { node, address: address_of(node), key: u128::from(node.0) };
+        let peers = PeerList::new(0, (1..=nodes).map(NodeId).map(founder).collect(), Vec::new());
+        let files = |node| NodeFiles { key: founder(node).key, peers: Some(peers.clone()), ..NodeFiles::empty() };
+        let cluster = Cluster::start_with_files(nodes, |node| Some(files(node)));
+        cluster.nodes.iter().for_each(|node| {
+            cluster.open.members.checker.lock().observe_creation(ReplicaId::new(*node, 0));
+        });
+        cluster
+    }
+
+    /// Starts a machine with an empty data directory and the certificate of `node`. It asks to join the cluster.
+    pub(crate) fn start_empty_machine(&mut self, node: NodeId) {
+        self.machines.insert(node, MachineState::with_files(Some(NodeFiles::empty())));
+        self.nodes.push(node);
+        self.power_on(node);
+    }
+
+    /// Takes a machine away for good.
+    pub(crate) fn discard_machine(&mut self, node: NodeId) {
+        self.power_off(node);
+        self.nodes.retain(|other| *other != node);
+    }
+
+    /// Restarts a node without its journal and segments. It keeps its other files.
+    pub(crate) fn wipe_journal(&mut self, node: NodeId) {
+        self.power_off(node);
+        self.machines.get_mut(&node).unwrap().disk = FaultyDisk::default();
+        self.power_on(node);
+    }
+
+    /// Whether a node has learned of its removal, and has deleted its replicas.
+    pub(crate) fn has_left(&self, node: NodeId) -> bool {
+        self.machines[&node].files.as_ref().is_some_and(|files| files.lock().is_removed)
+    }
+
+    /// The newest map that a running node has.
+    pub(crate) fn newest_map(&self) -> Option<Arc<ClusterMap>> {
+        let running = self.open.members.running.lock();
+        let maps = running.values().filter_map(|(membership, _)| membership.published_map());
+        maps.max_by_key(|map| (map.version(), std::cmp::Reverse(map.moves_in_progress())))
+    }
+
+    /// Checks the memberships of the running replicas. Returns a number that rises whenever a shard commits a new one.
+    pub(crate) fn observe_memberships(&self) -> u64 {
+        self.open.members.observe(&self.net);
+        self.open.members.checker.lock().committed_changes()
+    }
+}
+
+impl Members {
+    pub(super) fn observe(&self, net: &Net) {
+        if self.running.lock().is_empty() {
+            return;
+        }
+        let mut checker = self.checker.lock();
+        ALL_SHARDS.into_iter().for_each(|shard| checker.observe_shard(shard, &net.groups(shard)));
+    }
+
+    pub(super) fn unregister(&self, node: NodeId) {
+        let gone = self.running.lock().remove(&node);
+        drop(gone);
+    }
+
+    /// A random node that `from` can talk to.
+    fn any_peer(&self, from: NodeId, net: &Net) -> Option<(Arc<Membership>, PeerDirectory)> {
+        let (running, cut) = (self.running.lock(), net.cut.lock());
+        let is_reachable = |to: NodeId| to != from && !cut.contains(&(from, to)) && !cut.contains(&(to, from));
+        let peers: Vec<_> = running.iter().filter(|(node, _)| is_reachable(**node)).map(|(_, peer)| peer).collect();
+        peers.get(Simulation::draw() as usize % peers.len().max(1)).map(|peer| (*peer).clone())
+    }
+}
+
+/// Runs a node until it has been removed from the cluster.
+pub(super) async fn run_member(
+    node: NodeId,
+    files: &Arc<Mutex<NodeFiles>>,
+    mut others: RemoteReplicas,
+    journal: Journal,
+    clock: Arc<dyn Clock>,
+    net: &Arc<Net>,
+    open: &Arc<RunningNodes>,
+) {
+    if files.lock().is_removed {
+        return;
+    }
+    // A node does not answer its peers while it asks to join.
+    net.disconnect_node(node);
+    let identity = establish_identity(node, files, &journal, net, open).await;
+    net.connect_node(node, others.replicas.clone(), clock.clone());
+    let peers = identity.peers.clone();
+    others.voters = peers.current().nodes.iter().map(|peer| peer.node).collect();
+    let opener = ShardOpener::begin(options(node), None, others, journal, clock).unwrap();
+    let membership = Membership::new(identity, &opener);
+    open.members.running.lock().insert(node, (membership.clone(), peers.clone()));
+    runtime::spawn(fetch_peer_lists(node, peers, net.clone(), open.clone()));
+    match open_replicas(opener, membership).await.map(Arc::new) {
+        Ok(sequencer) => {
+            open.register_node(node, sequencer.clone());
+            sequencer.until_removed().await;
+        }
+        Err(Error::Removed { .. }) => {}
+        Err(error) => panic!("node {node} cannot start: {error}"),
+    }
+    open.members.observe(net);
+    open.members.checker.lock().observe_deletion(node);
+    files.lock().is_removed = true;
+    net.removed.lock().insert(node);
+}
+
+/// Finds the id of the node's replicas, and joins the cluster if it has none.
+async fn establish_identity(
+    node: NodeId,
+    files: &Arc<Mutex<NodeFiles>>,
+    journal: &Journal,
+    net: &Net,
+    open: &RunningNodes,
+) -> MemberIdentity {
+    let stored = files.lock().peers.clone();
+    if stored.as_ref().is_some_and(|stored| own_replica(journal, node, None, stored).is_err()) {
+        let mut files = files.lock();
+        *files = NodeFiles { former_key: Some(files.key), ..NodeFiles::empty() };
+    }
+    let must_join = files.lock().peers.is_none();
+    let joined = if must_join { Some(join(node, files, net, open).await) } else { None };
+    let stored = files.lock().peers.clone().unwrap();
+    let replica = own_replica(journal, node, joined, &stored).unwrap();
+    if joined.is_some() {
+        open.members.checker.lock().observe_creation(replica);
+    }
+    let files = files.clone();
+    let store = move |list: &PeerList| {
+        files.lock().peers = Some(list.clone());
+        Ok(())
+    };
+    let peers = PeerDirectory::new(stored, Box::new(store));
+    MemberIdentity { cluster: options(node).history, replica, peers, new_address: None, common: String::new() }
+}
+
+/// Asks to join until a node admits this one. Returns the generation of its replicas.
+async fn join(node: NodeId, files: &Mutex<NodeFiles>, net: &Net, open: &RunningNodes) -> u32 {
+    loop {
+        Simulation::sleep(PEER_CALL_INTERVAL).await;
+        let Some((peer, _)) = open.members.any_peer(node, net) else { continue };
+        let (key, former_key) = {
+            let files = files.lock();
+            (files.key, files.former_key)
+        };
+        let request = JoinRequest { key, address: address_of(node), common: String::new() };
+        let call = JoinCall { request, certified: Some(node), former_key };
+        match call_on(peer.replica().node(), async move { peer.admit(call).await }).await {
+            Some(Ok(admission)) => {
+                files.lock().peers = Some(admission.peers);
+                return admission.generation;
+            }
+            Some(Err(JoinError::Refused(why))) => panic!("node {node} may not join: {why}"),
+            Some(Err(JoinError::Unreachable(_))) | None => {}
+        }
+    }
+}
+
+/// Adopts the newer peer lists of other nodes, as the RPC layer does.
+async fn fetch_peer_lists(node: NodeId, own: PeerDirectory, net: Arc<Net>, open: Arc<RunningNodes>) {
+    loop {
+        if let Some((_, theirs)) = open.members.any_peer(node, &net) {
+            own.adopt(PeerList::clone(&theirs.current())).await;
+        }
+        Simulation::sleep(PEER_CALL_INTERVAL).await;
+    }
+}
+
+/// Runs `work` on a node's machine. `None` if that machine loses power first.
+pub(crate) async fn call_on<T: Send + 'static>(node: NodeId, work: impl Future<Output = T> + Send + 'static) -> Option<T> {
+    let (done, result) = oneshot::channel();
+    Simulation::spawn_on(Machine(node.0), async move { drop(done.send(work.await)) });
+    result.await.ok()
+}
+
+fn address_of(node: NodeId) -> String {
+    format!("node-{node}:7400")
+}
