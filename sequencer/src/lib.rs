@@ -98,8 +98,9 @@ pub use clock::{Clock, SystemClock};
 pub use codec::Malformed;
 pub use command::{
     AccountSeed, BackendStep, Batch, BatchBuilder, Befriended, BotStep, Command, ContactChange, CountReactions,
-    CursorMove, Edit, Effect, Follow, GroupChange, GroupEdit, Import, ImportedRecord, MapStep, MediaStep, People, Personal,
-    PersonalChange, React, Recall, Redaction, Send, Sessions, TokenChange, TokenHeld, TokenOf, Woken, encoded_len,
+    CursorMove, Edit, Effect, Follow, GroupChange, GroupEdit, Import, ImportedRecord, MapStep, MediaStep, People,
+    Personal, PersonalChange, React, Recall, Redaction, Send, Sessions, TokenChange, TokenHeld, TokenOf, Woken,
+    encoded_len,
 };
 /// The former name of [`ProposalError`].
 pub use error::ProposalError as Capacity;
@@ -136,8 +137,8 @@ pub use shard::ConsistentSnapshot as Cut;
 /// The former name of [`MemberScan`].
 pub use shard::MemberScan as Survey;
 pub use shard::{
-    AccountIds, CacheLimit, CompactPlan, ConsistentSnapshot, MemberOptions, MemberScan, MemoryBudget, MemoryUsage, Pause,
-    PendingReplica, Pressure, Record, Sequencer, SequencerOptions, Shard, ShardStatus, Startup,
+    AccountIds, CacheLimit, CompactPlan, ConsistentSnapshot, MemberOptions, MemberScan, MemoryBudget, MemoryUsage,
+    Pause, PendingReplica, Pressure, Record, Sequencer, SequencerOptions, Shard, ShardStatus, Startup,
 };
 pub use skein_model::{
     FriendStep, GroupEdited, GroupSet, ImportId, Joining, Level, LinkId, Marks, MediaAbout, NewMarks, Retention,

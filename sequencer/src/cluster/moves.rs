@@ -44,7 +44,7 @@ pub(crate) fn next_move(plan: &Plan, shard: ShardId, view: &MembershipView, lead
         return Move::AddLearner(*missing);
     }
     let voters: BTreeSet<ReplicaId> = plan.voters_of(shard).iter().copied().collect();
-    if view.voter_sets.last() == Some(&voters) {
+    if view.voters() == voters {
         return Move::Report;
     }
     // A planned voter is not a member yet if its node's old replica still votes. That replica is demoted first.

@@ -29,7 +29,8 @@ pub(crate) fn found(nodes: &[ClusterNode], own: ReplicaId, shards: u16) -> Clust
     };
     let mut nodes: Vec<NodeRecord> = nodes.iter().map(record).collect();
     nodes.sort_by_key(|record| record.node);
-    let mut map = replan(ClusterMap { version: 1, shards, nodes, removed: Vec::new(), removal: None, plan: Plan::default() });
+    let mut map =
+        replan(ClusterMap { version: 1, shards, nodes, removed: Vec::new(), removal: None, plan: Plan::default() });
     // Every shard starts with all founders as its voters. Only the meta shard may have to demote some.
     map.plan.pending = vec![ShardId::META];
     map
@@ -77,7 +78,8 @@ pub(crate) fn excluded_leaders(map: &ClusterMap) -> impl Iterator<Item = NodeId>
 
 fn voters(map: &ClusterMap) -> Vec<ReplicaId> {
     let leaver = leaver(map);
-    let has_caught_up = |record: &NodeRecord| record.state != NodeState::Joining || is_planted(Plant::PromoteBeforeCatchUp);
+    let has_caught_up =
+        |record: &NodeRecord| record.state != NodeState::Joining || is_planted(Plant::PromoteBeforeCatchUp);
     let eligible = replicas_where(map, |record| has_caught_up(record) && Some(record.node) != leaver);
     match map.plan.voters[..] {
         [sole] if eligible.len() == 2 && eligible.contains(&sole) => vec![sole],
@@ -95,7 +97,8 @@ fn meta_voters(voters: &[ReplicaId], current: &[ReplicaId]) -> Vec<ReplicaId> {
 }
 
 fn replicas_where(map: &ClusterMap, holds: impl Fn(&NodeRecord) -> bool) -> Vec<ReplicaId> {
-    let mut replicas: Vec<ReplicaId> = map.nodes.iter().filter(|record| holds(record)).map(NodeRecord::replica).collect();
+    let mut replicas: Vec<ReplicaId> =
+        map.nodes.iter().filter(|record| holds(record)).map(NodeRecord::replica).collect();
     replicas.sort_unstable();
     replicas
 }

@@ -98,7 +98,9 @@ impl ClusterMap {
             (_, NodeState::Active | NodeState::Draining) if is_leaving => ChangeStage::Draining,
             (_, NodeState::Joining | NodeState::Retiring) if is_leaving => ChangeStage::Retiring,
             (Successor::Awaited, _) => ChangeStage::AwaitingReplacement,
-            (Successor::Node(with), _) if self.state_of(with) == Some(NodeState::Joining) => ChangeStage::CatchingUp(with),
+            (Successor::Node(with), _) if self.state_of(with) == Some(NodeState::Joining) => {
+                ChangeStage::CatchingUp(with)
+            }
             _ => ChangeStage::ChangingMembers,
         }
     }

@@ -218,7 +218,8 @@ fn a_bad_join_is_refused_or_postponed_with_its_reason() {
 
 #[test]
 fn a_drain_moves_only_the_drained_nodes_leaderships_and_spreads_them() {
-    let leaders = |map: &ClusterMap| [0, 1, 2, 3, 4, 5].map(|n| placement::preferred_leader(map, ShardId(n)).unwrap().0);
+    let leaders =
+        |map: &ClusterMap| [0, 1, 2, 3, 4, 5].map(|n| placement::preferred_leader(map, ShardId(n)).unwrap().0);
     assert_eq!(leaders(&cluster_of(3)), [1, 2, 3, 1, 2, 3]);
     assert_eq!(leaders(&accept(&cluster_of(3), drain(1))), [2, 2, 3, 3, 2, 3]);
 }

@@ -7,6 +7,8 @@
 //! - A node number is listed once, as a node or as a removed node, and a removed node stays listed.
 //! - A node's generation never decreases, so a replica id is never issued twice.
 
+use std::fmt;
+
 use logstore::id::{NodeId, ReplicaId, ShardId};
 
 use crate::codec::{Field, Fields, ListItem, Malformed, Sink, layout, layouts};
@@ -26,7 +28,7 @@ pub struct ClusterMap {
 }
 
 /// A node of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct NodeRecord {
     /// The node's number.
@@ -242,6 +244,15 @@ impl NodeRecord {
     /// The id of the node's replica in every shard.
     pub fn replica(&self) -> ReplicaId {
         ReplicaId::new(self.node, self.generation)
+    }
+}
+
+/// Omits the key, with which the node proves its identity.
+impl fmt::Debug for NodeRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut record = f.debug_struct("NodeRecord");
+        record.field("node", &self.node).field("address", &self.address).field("has_moved", &self.has_moved);
+        record.field("generation", &self.generation).field("state", &self.state).finish_non_exhaustive()
     }
 }
 

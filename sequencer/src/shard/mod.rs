@@ -35,9 +35,9 @@ use logstore::id::{HistoryId, LogIndex, NodeId, ShardId};
 pub use handle::Shard;
 pub use host::Sequencer;
 pub(crate) use host::bucket_table::divide_buckets_evenly;
+pub use host::member::MemberOptions;
 #[cfg(test)]
 pub(crate) use host::opening::RemoteReplicas;
-pub use host::member::MemberOptions;
 pub use host::snapshot::ConsistentSnapshot;
 pub use host::startup::Startup;
 pub use memory::{CacheLimit, MemoryBudget, MemoryUsage, Pressure};

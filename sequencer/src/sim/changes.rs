@@ -247,7 +247,11 @@ impl Operator {
         let groups: Vec<String> = groups
             .map(|group| {
                 let (shard, replica, last) = (group.shard(), group.replica(), group.status().last_index);
-                format!("shard {shard}, {replica:?}: {last} entries, led by {:?}, {:?}", group.leader(), group.membership())
+                format!(
+                    "shard {shard}, {replica:?}: {last} entries, led by {:?}, {:?}",
+                    group.leader(),
+                    group.membership()
+                )
             })
             .collect();
         format!("{:?}\n{}\n{}", self.cluster.newest_map(), groups.join("\n"), self.cluster.open.describe_nodes())

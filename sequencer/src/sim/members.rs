@@ -226,7 +226,10 @@ async fn fetch_peer_lists(node: NodeId, own: PeerDirectory, net: Arc<Net>, open:
 }
 
 /// Runs `work` on a node's machine. `None` if that machine loses power first.
-pub(crate) async fn call_on<T: Send + 'static>(node: NodeId, work: impl Future<Output = T> + Send + 'static) -> Option<T> {
+pub(crate) async fn call_on<T: Send + 'static>(
+    node: NodeId,
+    work: impl Future<Output = T> + Send + 'static,
+) -> Option<T> {
     let (done, result) = oneshot::channel();
     Simulation::spawn_on(Machine(node.0), async move { drop(done.send(work.await)) });
     result.await.ok()

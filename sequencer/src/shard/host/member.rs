@@ -90,7 +90,8 @@ async fn connect_and_open(
     clock: Arc<dyn Clock>,
     member: MemberOptions,
 ) -> Result<Arc<Sequencer>> {
-    let MemberOptions { level, peers, store_peers, joined, new_address, common, move_bytes_per_second, startup } = member;
+    let MemberOptions { level, peers, store_peers, joined, new_address, common, move_bytes_per_second, startup } =
+        member;
     peering.tls.as_ref().map_or(Ok(()), |tls| tls.check_own(peering.node))?;
     let (cluster, founders) = (peering.cluster, peering.nodes.iter().map(|founder| founder.node).collect());
     let stored = peers.unwrap_or_else(|| PeerList::new(0, peering.nodes.clone(), Vec::new()));
@@ -123,7 +124,12 @@ async fn connect_and_open(
 }
 
 /// The id of this node's replicas. `stored` is the peer list that the node had before it started.
-pub(crate) fn own_replica(journal: &Journal, node: NodeId, joined: Option<u32>, stored: &PeerList) -> Result<ReplicaId> {
+pub(crate) fn own_replica(
+    journal: &Journal,
+    node: NodeId,
+    joined: Option<u32>,
+    stored: &PeerList,
+) -> Result<ReplicaId> {
     let in_journal = journal.shards().into_iter().find_map(|shard| stored_replica_id(journal, shard, node));
     let is_founder = stored.version == 0;
     let assigned = joined.or(is_founder.then_some(0)).map(|generation| ReplicaId::new(node, generation));

@@ -227,7 +227,8 @@ impl Sequencer {
     /// close the journal.
     pub async fn shutdown(&self) {
         let groups = self.shards.iter().filter_map(|shard| shard.group.as_ref());
-        let transfers = runtime::within(SHUTDOWN_TRANSFER_TIMEOUT, join_all(groups.map(Group::transfer_before_shutdown)));
+        let transfers =
+            runtime::within(SHUTDOWN_TRANSFER_TIMEOUT, join_all(groups.map(Group::transfer_before_shutdown)));
         let membership = self.running.lock().membership.take();
         join(transfers, OptionFuture::from(membership.map(MembershipTasks::stop))).await;
         let (proposers, others) = {

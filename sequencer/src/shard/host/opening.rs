@@ -155,7 +155,16 @@ impl ShardOpener {
         running.opener = Some(self.clone());
         let table = bucket_table(&shards)?;
         let running = Mutex::new(running);
-        Ok(Sequencer { shards, table, history, clock: self.clock.clone(), running, cutter, damage: None, membership: None })
+        Ok(Sequencer {
+            shards,
+            table,
+            history,
+            clock: self.clock.clone(),
+            running,
+            cutter,
+            damage: None,
+            membership: None,
+        })
     }
 
     /// Starts the local replica of the meta shard with its background tasks. Does not wait for a leader.
@@ -285,7 +294,8 @@ impl ShardOpener {
         let restored = restored.map_err(|_| Error::Raft { shard: id, what: "the node is stopping".to_string() });
         let RestoredShard { state, sealed, rows, checkpoint } = restored??;
         let core = Arc::new(ShardCore::from_segments(state, sealed, rows, checkpoint.clone(), options));
-        let group = Group::start(self.replica, self.journal.clone(), core.clone(), checkpoint, self.others.peers(id)).await?;
+        let group =
+            Group::start(self.replica, self.journal.clone(), core.clone(), checkpoint, self.others.peers(id)).await?;
         Ok(StartedShard { core, group })
     }
 

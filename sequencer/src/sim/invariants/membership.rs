@@ -70,7 +70,10 @@ impl ShardHistory {
         for voter in view.voter_sets.iter().flatten().filter(|voter| voter.generation() > 0) {
             let needed = self.added_at.get(voter).copied().unwrap_or(LogIndex(1));
             let reached = self.reached.get(voter).copied().unwrap_or_default();
-            assert!(reached >= needed, "{voter:?} votes in shard {shard} before it has caught up: {reached} < {needed}");
+            assert!(
+                reached >= needed,
+                "{voter:?} votes in shard {shard} before it has caught up: {reached} < {needed}"
+            );
         }
         if view.is_committed && self.committed.as_ref().is_none_or(|newest| newest.index < view.index) {
             for learner in &view.learners {

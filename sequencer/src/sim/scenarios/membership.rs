@@ -244,12 +244,15 @@ fn deleting_a_replica_before_its_removal_is_committed_is_detected() {
         let meta_leader = operator.leader_of(ShardId::META).unwrap();
         let data_leaders = [0, 1].map(|shard| operator.leader_of(ShardId(shard)).unwrap());
         let slow = data_leaders.into_iter().find(|leader| *leader != meta_leader).unwrap();
-        let leaver = (1..=5).rev().find(|node| *node != meta_leader.0 && !data_leaders.contains(&NodeId(*node))).unwrap();
+        let leaver =
+            (1..=5).rev().find(|node| *node != meta_leader.0 && !data_leaders.contains(&NodeId(*node))).unwrap();
         operator.cluster.net.slow_proposals.lock().insert((slow, meta_leader), Duration::from_secs(2));
         operator.begin_removal(leaver).await;
-        operator.wait_for_map(NodeId(leaver), "the node is drained", |map| {
-            map.state_of(NodeId(leaver)).is_none_or(|state| state != NodeState::Draining)
-        }).await;
+        operator
+            .wait_for_map(NodeId(leaver), "the node is drained", |map| {
+                map.state_of(NodeId(leaver)).is_none_or(|state| state != NodeState::Draining)
+            })
+            .await;
         Simulation::sleep(Duration::from_secs(2)).await;
         operator.cluster.net.slow_proposals.lock().clear();
         operator.see_off(leaver).await;

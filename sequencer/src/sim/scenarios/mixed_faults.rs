@@ -3,8 +3,6 @@
 
 use std::time::Duration;
 
-use logstore::id::NodeId;
-
 use crate::runtime::{self, Simulation};
 use crate::sim::claims::register_users_until;
 use crate::sim::clients::{CLIENT_COUNT, Client, ClientStats, make_groups};

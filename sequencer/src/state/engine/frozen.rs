@@ -14,8 +14,8 @@ use logstore::id::{ConversationId, LogIndex, MediaId, SeqId, ShardId, TimeMs, Us
 use super::member_index::Layer;
 use crate::row::codec::StateRow;
 use crate::row::{
-    ChangesRow, ClusterMap, ClusterMetadata, ConversationRow, ErasedRow, Figures, Followers, InboxRow, Key, MediaRow, MemberRow,
-    NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ShardRow, UploadsRow, UserRow,
+    ChangesRow, ClusterMap, ClusterMetadata, ConversationRow, ErasedRow, Figures, Followers, InboxRow, Key, MediaRow,
+    MemberRow, NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ShardRow, UploadsRow, UserRow,
 };
 use crate::state::engine::row::Row;
 use crate::state::engine::row::codec::{
@@ -250,7 +250,15 @@ impl ShardState {
         let (row, figures, facts) = (self.shard_row(), self.figures, self.facts.clone());
         let (followers, cluster_map) = (self.followers.clone(), self.cluster_map.clone());
         let redactions = std::mem::take(&mut self.redactions);
-        let at = NonTableStateSnapshot { outboxes_before: heads.collect(), row, figures, facts, followers, cluster_map, redactions };
+        let at = NonTableStateSnapshot {
+            outboxes_before: heads.collect(),
+            row,
+            figures,
+            facts,
+            followers,
+            cluster_map,
+            redactions,
+        };
         self.at_seals.push_back(Arc::new(at));
         while self.at_seals.len() > self.frozen_layers_to_keep() {
             self.at_seals.pop_front();

@@ -20,8 +20,8 @@ use sequencer::store::Row;
 use sequencer::{
     AccountSeed, BackendStep, Batch, Befriended, BotStep, Command, ContactChange, CountReactions, CursorMove, Edit,
     Effect, Follow, FriendStep, GroupChange, GroupEdit, GroupEdited, GroupSet, Import, ImportId, ImportedRecord,
-    Joining, Level, LinkId, MapStep, MediaAbout, MediaStep, MessageName, NewMarks, People, Personal, PersonalChange, React,
-    Recall, Redaction, Retention, Send, Sessions, Token, TokenChange, TokenHeld, TokenOf, UploadTerms, Woken,
+    Joining, Level, LinkId, MapStep, MediaAbout, MediaStep, MessageName, NewMarks, People, Personal, PersonalChange,
+    React, Recall, Redaction, Retention, Send, Sessions, Token, TokenChange, TokenHeld, TokenOf, UploadTerms, Woken,
     encoded_len,
 };
 
@@ -324,7 +324,8 @@ fn cluster_map_cases() -> Vec<GoldenCase> {
     let row = Row::decode(&Key::ClusterMap, &le![1u8, fields]).unwrap();
     assert_eq!((row.encode(), Key::ClusterMap.encode()), (le![1u8, fields].into(), le![35u8].into()));
     let Row::ClusterMap(map) = row else { panic!("{row:?}") };
-    let nodes: Vec<_> = map.nodes().iter().map(|n| (n.node.0, &*n.address, n.has_moved, n.key, n.generation, n.state)).collect();
+    let nodes: Vec<_> =
+        map.nodes().iter().map(|n| (n.node.0, &*n.address, n.has_moved, n.key, n.generation, n.state)).collect();
     assert_eq!(nodes, [(1, "a:1", false, 11, 0, NodeState::Drained), (2, "b:1", true, 12, 3, NodeState::Active)]);
     let removed: Vec<_> = map.removed().iter().map(|removed| (removed.node.0, removed.media)).collect();
     assert_eq!(removed, [(5, MediaDisposition::Heir(NodeId(2))), (6, MediaDisposition::GivenUp)]);

@@ -98,7 +98,8 @@ impl Membership {
     async fn try_to_found_map(&self, meta: &Shard) -> Result<()> {
         let shards = self.until(|| self.data_shards.get()).await;
         let founders = self.identity.peers.current();
-        let (Some(group), Some(history), 0) = (&meta.group, shards[0].read(|state, _| state.history()), founders.version)
+        let (Some(group), Some(history), 0) =
+            (&meta.group, shards[0].read(|state, _| state.history()), founders.version)
         else {
             return Ok(());
         };
@@ -143,7 +144,8 @@ pub(super) async fn current_map(meta: &Shard) -> Option<Arc<ClusterMap>> {
 
 /// The peer list that follows from a map.
 pub(super) fn peer_list(map: &ClusterMap) -> PeerList {
-    let peer = |record: &NodeRecord| ClusterNode { node: record.node, address: record.address.clone(), key: record.key };
+    let peer =
+        |record: &NodeRecord| ClusterNode { node: record.node, address: record.address.clone(), key: record.key };
     let removed = map.removed().iter().map(|removed| removed.node).collect();
     let mut list = PeerList::new(map.version(), map.nodes().iter().map(peer).collect(), removed);
     list.moved = map.nodes().iter().filter(|record| record.has_moved).map(|record| record.node).collect();

@@ -53,7 +53,9 @@ impl Membership {
             match take_step(group, meta).await {
                 Ok(true) => continue,
                 Ok(false) => {}
-                Err(error) => tracing::debug!(shard = group.shard().0, %error, "a membership change failed; will retry"),
+                Err(error) => {
+                    tracing::debug!(shard = group.shard().0, %error, "a membership change failed; will retry")
+                }
             }
             runtime::sleep(RETRY_DELAY).await;
         }
@@ -105,4 +107,3 @@ async fn are_ready_to_vote(group: &Group, view: &MembershipView, voters: &BTreeS
     let is_majority_ready = ready.iter().filter(|is_ready| **is_ready).count() * 2 > voters.len();
     are_new_voters_ready && is_majority_ready || is_planted(Plant::PromoteBeforeCatchUp)
 }
-

@@ -9,8 +9,8 @@ use logstore::id::{LogIndex, SeqId};
 
 use crate::Effect;
 use crate::row::{
-    ChangesRow, ClusterMap, ClusterMetadata, ConversationRow, ErasedRow, Figures, Followers, InboxRow, MediaRow, MemberRow,
-    NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ShardRow, UploadsRow, UserRow,
+    ChangesRow, ClusterMap, ClusterMetadata, ConversationRow, ErasedRow, Figures, Followers, InboxRow, MediaRow,
+    MemberRow, NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ShardRow, UploadsRow, UserRow,
 };
 use crate::table::Weigh;
 
