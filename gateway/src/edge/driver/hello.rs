@@ -23,6 +23,8 @@ use crate::wire::{convert, proto};
 /// How long to wait for confirmation that a session is still valid. After that the client is admitted, and the session
 /// is checked later.
 pub(super) const SESSION_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Retry delay for a user whom a drained node turns away.
+const DRAINED_RETRY_AFTER: Duration = Duration::from_millis(500);
 /// The capability with which a client opts out of `receipts` pushes.
 const CAPABILITY_WITHOUT_RECEIPTS: &str = "without_receipts";
 /// The capabilities this server supports. The `hello` reply lists those that both sides support.
@@ -66,6 +68,9 @@ pub(super) async fn greet(
             count_admin_refusal(fault);
         }
     })?;
+    if gateway.turns_away(claims.user) {
+        return Err(RequestError::later(Code::Draining, "this node is drained: connect to another", DRAINED_RETRY_AFTER));
+    }
     if request.attach {
         // With `attach` set, the connection subscribes to live delivery and receives records. It therefore needs
         // permission to read history.

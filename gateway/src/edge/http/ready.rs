@@ -49,6 +49,7 @@ pub(crate) struct ReadinessReport {
 const PHASE_STARTING: u8 = 0;
 const PHASE_SERVING: u8 = 1;
 const PHASE_DRAINING: u8 = 2;
+const PHASE_DRAINED: u8 = 3;
 
 /// Tracks whether this node is ready to receive traffic, as reported by `/readyz`.
 pub(crate) struct Readiness {
@@ -126,6 +127,14 @@ impl Readiness {
         self.phase.store(PHASE_DRAINING, Ordering::Release);
     }
 
+    /// Marks a serving node as not ready because an operator has drained it, or returns it to service.
+    pub fn set_drained(&self, is_drained: bool) {
+        let (from, to) = if is_drained { (PHASE_SERVING, PHASE_DRAINED) } else { (PHASE_DRAINED, PHASE_SERVING) };
+        if self.phase.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire).is_ok() && is_drained {
+            metrics::gauge!("skein_ready").set(0.0);
+        }
+    }
+
     /// Returns the readiness report. It may be cached for up to half a second.
     pub async fn report(&self) -> Arc<ReadinessReport> {
         self.report_at(Instant::now()).await
@@ -137,6 +146,7 @@ impl Readiness {
         match self.phase.load(Ordering::Acquire) {
             PHASE_SERVING => self.probe_cached(now).await,
             PHASE_DRAINING => down("draining", None),
+            PHASE_DRAINED => down("drained", None),
             _ => down("starting", self.current_wait_reason().or_else(|| Some("startup to finish".into()))),
         }
     }
@@ -194,8 +204,12 @@ mod tests {
         let readiness = Readiness::starting();
         assert_eq!(readiness.report().await.state, "starting");
         readiness.serve(mock_probe_with_call_counter(Arc::default(), vec![probe(1, true), probe(2, true)]), "no").await;
+        readiness.set_drained(true);
+        assert_eq!(readiness.report().await.state, "drained");
+        readiness.set_drained(false);
         assert!(readiness.report().await.ready);
         readiness.drain();
+        readiness.set_drained(false);
         assert_eq!(readiness.report().await.state, "draining");
     }
 

@@ -1,11 +1,12 @@
 //! A node's access layer: all client connections and the state that serves them.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use fanout::tail::GatewayId;
 use fanout::{Limits, RequestError};
-use logstore::id::{HistoryId, ShardId, TimeMs};
+use logstore::id::{HistoryId, ShardId, TimeMs, UserId};
 use parking_lot::Mutex;
 use sequencer::Clock;
 use skein_protocol::limits::{ANSWER_WITHIN, HTTP_REQUESTS_MAX};
@@ -68,6 +69,8 @@ pub struct Gateway {
     pub(super) admission_throttle: Throttle,
     pub(super) waking: Arc<WakeQueue>,
     pub(crate) stopping: CancellationToken,
+    /// Whether the node is drained, so that users must connect to another.
+    is_drained: AtomicBool,
     pub(super) runtime: Handle,
     pub(super) me: Weak<Gateway>,
 }
@@ -97,6 +100,7 @@ impl Gateway {
             admission_throttle: Throttle::new(workers.div_ceil(2)),
             waking: Arc::new(WakeQueue::new(workers)),
             stopping: CancellationToken::new(),
+            is_drained: AtomicBool::new(false),
             runtime: Handle::current(),
             me: me.clone(),
             core,
@@ -111,19 +115,47 @@ impl Gateway {
     /// `limit` for requests in flight, and closes the connections.
     pub async fn drain(&self, limit: Duration) {
         self.stopping.cancel();
-        for connection in self.registry.all() {
+        let deadline = tokio::time::Instant::now() + limit;
+        self.ask_to_reconnect(|| self.registry.all(), "this node is stopping", deadline).await;
+        wait_until(deadline, || self.registry.len() == 0).await;
+    }
+
+    /// Turns users away and asks the connected ones to reconnect elsewhere, waiting up to `limit` for their requests in
+    /// flight. Administrators are still served, so that they can follow or cancel the drain.
+    pub(crate) async fn send_users_away(&self, limit: Duration) {
+        self.is_drained.store(true, Ordering::SeqCst);
+        let mut users = self.registry.all();
+        users.retain(|connection| connection.identity().is_none_or(|who| who.user != UserId(0)));
+        self.ask_to_reconnect(|| users.clone(), "this node is drained", tokio::time::Instant::now() + limit).await;
+    }
+
+    /// Undoes [`Gateway::send_users_away`].
+    pub(crate) fn accept_users(&self) {
+        self.is_drained.store(false, Ordering::SeqCst);
+    }
+
+    /// Whether this user must connect to another node. Administrators and backend services have the user id 0.
+    pub(crate) fn turns_away(&self, user: UserId) -> bool {
+        user != UserId(0) && self.is_drained.load(Ordering::SeqCst)
+    }
+
+    /// Asks connections to reconnect elsewhere, and closes them once their requests are answered, or at `deadline`.
+    async fn ask_to_reconnect(
+        &self,
+        connections: impl Fn() -> Vec<Arc<Connection>>,
+        reason: &str,
+        deadline: tokio::time::Instant,
+    ) {
+        for connection in connections() {
             connection.drain(&proto::Drain {
                 reconnect_after_ms: rand::random_range(0..RECONNECT_WITHIN_MS),
                 alternatives: Vec::new(),
-                reason: "this node is stopping".into(),
+                reason: reason.into(),
             });
         }
-        let deadline = tokio::time::Instant::now() + limit;
-        let answered = || self.registry.all().iter().all(|connection| connection.requests() == 0);
-        wait_until(deadline, answered).await;
+        wait_until(deadline, || connections().iter().all(|connection| connection.requests() == 0)).await;
         self.flush_pending();
-        self.registry.all().iter().for_each(|connection| connection.close(None));
-        wait_until(deadline, || self.registry.len() == 0).await;
+        connections().iter().for_each(|connection| connection.close(None));
     }
 
     /// Current number of connections.
