@@ -22,6 +22,7 @@ use tonic::{Request, Status, Streaming};
 
 use super::codec::ProstCodec;
 use super::convert::{self, Malformed};
+use super::core_address::{CoreAddress, decode_cores};
 use super::leaders::Leaders;
 use super::proto::{self, answer, news, question};
 use super::request_stream::{RequestStream, Unanswered};
@@ -43,6 +44,8 @@ const _: () = assert!(BATCH_BYTES + (2 * 18 + 2 + TOKEN_PROOF_BYTES) * Resume::T
 /// A core's handshake response.
 #[derive(Clone, Debug)]
 pub(crate) struct Handshake {
+    /// The address at which the core answered.
+    pub(crate) address: SocketAddr,
     /// The core's node id.
     pub(crate) node: NodeId,
     /// The cluster's history id.
@@ -53,6 +56,10 @@ pub(crate) struct Handshake {
     pub(crate) keys: PublicKeys,
     /// Whether connections can fail over to this core node without resubscribing.
     pub(crate) resumes: bool,
+    /// Whether the core is stopping or drained, so that the gateway must use another.
+    pub(crate) is_leaving: bool,
+    /// The cluster's core nodes. Empty if the core is standalone or does not report them.
+    pub(crate) cores: Vec<CoreAddress>,
 }
 
 /// A link to a core. It carries either all of the gateway's traffic, including live deliveries ("following" the core),
@@ -67,6 +74,8 @@ pub(crate) struct CoreLink {
     broken: CancellationToken,
     /// The shard leaders that the core last reported.
     leads: Mutex<Option<Arc<Leaders>>>,
+    /// The cluster's core nodes, as the core last reported them.
+    cores: Mutex<Vec<CoreAddress>>,
     /// Counts messages sent to this core node because it is the leader of their shard.
     led: Counter,
     /// The connection, which stays open while the link exists.
@@ -94,15 +103,27 @@ pub(crate) struct LiveStream {
 /// The reason the live stream ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum StreamEnd {
-    /// The core node is shutting down. It still answers requests that were already sent.
+    /// The core node is stopping or drained. It still answers requests that were already sent.
     Leaves,
     /// The core node is gone, or violated the protocol.
     Broken(String),
 }
 
-/// Connects to a core and performs the handshake.
-pub(crate) async fn handshake(core: SocketAddr, tls: Option<&PeerTls>) -> Result<(Channel, Handshake), Status> {
-    let channel = transport::channel_to(core, tls).map_err(|error| Status::invalid_argument(error.to_string()))?;
+/// Connects to a core and performs the handshake. Tries each address that the core's host name resolves to.
+pub(crate) async fn handshake(core: &CoreAddress, tls: Option<&PeerTls>) -> Result<(Channel, Handshake), Status> {
+    let mut error = Status::failed_precondition("the address is not a loopback address, and cluster.tls is not set");
+    for address in with_timeout(core.resolve(tls.is_some())).await? {
+        match handshake_at(address, &core.certificate_name(), tls).await {
+            Ok(connected) => return Ok(connected),
+            Err(status) => error = status,
+        }
+    }
+    Err(error)
+}
+
+async fn handshake_at(address: SocketAddr, name: &str, tls: Option<&PeerTls>) -> Result<(Channel, Handshake), Status> {
+    let channel =
+        transport::channel_to(address, name, tls).map_err(|error| Status::invalid_argument(error.to_string()))?;
     let asked = async {
         let mut grpc = ready_grpc_client(&channel).await?;
         let path = PathAndQuery::from_static(HELLO_METHOD_PATH);
@@ -110,15 +131,12 @@ pub(crate) async fn handshake(core: SocketAddr, tls: Option<&PeerTls>) -> Result
         grpc.unary(greeting, path, ProstCodec::<_, proto::Greeted>::default()).await
     };
     let greeted = with_timeout(asked).await?.into_inner();
-    if greeted.leaving {
-        return Err(Status::unavailable("the core node is stopping"));
-    }
-    let greeted = Handshake::decode(greeted).map_err(|Malformed(what)| Status::data_loss(what))?;
+    let greeted = Handshake::decode(address, greeted).map_err(|Malformed(what)| Status::data_loss(what))?;
     Ok((channel, greeted))
 }
 
 impl Handshake {
-    fn decode(greeted: proto::Greeted) -> Result<Handshake, Malformed> {
+    fn decode(address: SocketAddr, greeted: proto::Greeted) -> Result<Handshake, Malformed> {
         let shards =
             greeted.shards.iter().map(|number| convert::decode_shard_id(*number)).collect::<Result<Arc<[_]>, _>>()?;
         if shards.is_empty() || !shards.is_sorted_by(|a, b| a < b) {
@@ -127,7 +145,8 @@ impl Handshake {
         let (token, admin) =
             (convert::decode_public_keys(&greeted.token_keys)?, convert::decode_public_keys(&greeted.admin_keys)?);
         let (node, history) = (NodeId(greeted.node), convert::decode_history_id(&greeted.history)?);
-        Ok(Handshake { node, history, shards, keys: PublicKeys { token, admin }, resumes: greeted.resumes })
+        let (keys, cores) = (PublicKeys { token, admin }, decode_cores(greeted.cores));
+        Ok(Handshake { address, node, history, shards, keys, resumes: greeted.resumes, is_leaving: greeted.leaving, cores })
     }
 }
 
@@ -166,6 +185,7 @@ impl CoreLink {
             receipts: Arc::default(),
             broken: CancellationToken::new(),
             leads: Mutex::default(),
+            cores: Mutex::default(),
             led: counter!("skein_sends_to_leaders_total", "node" => node.to_string()),
             channel: channel.clone(),
         });
@@ -195,6 +215,11 @@ impl CoreLink {
     /// The shard leaders, if the core has reported them.
     pub(crate) fn leaders(&self) -> Option<Arc<Leaders>> {
         self.leads.lock().clone()
+    }
+
+    /// The cluster's core nodes. Empty until the core has reported them.
+    pub(crate) fn cores(&self) -> Vec<CoreAddress> {
+        self.cores.lock().clone()
     }
 
     /// Whether the link accepts sends.
@@ -436,6 +461,7 @@ impl CoreLink {
                 self.detach_closed_connections(watermarks.confirm_resume(shard, index), gateway);
             }
             Some(news::What::Leads(leads)) => *self.leads.lock() = Some(Arc::new(Leaders::decode(&leads)?)),
+            Some(news::What::Cores(list)) => *self.cores.lock() = decode_cores(list.cores),
             Some(news::What::Hint(hint)) => {
                 let operation = u16::try_from(hint.operation).ok().and_then(Operation::from_number);
                 let connections = convert::decode_connection_ids(hint.connections);

@@ -103,8 +103,11 @@ impl LiveQueue {
         self.speaks.load(Ordering::SeqCst)
     }
 
-    /// Tells the gateway to move to another core.
-    pub(super) fn ask_to_switch_core(&self) {
+    /// Tells the gateway to move to another core, and which cores there are now.
+    pub(super) fn ask_to_switch_core(&self, cores: Vec<proto::CoreAddress>) {
+        if !cores.is_empty() {
+            self.push(news::What::Cores(proto::Cores { cores }));
+        }
         self.push(news::What::Leaving(true));
     }
 

@@ -12,7 +12,7 @@
 //! |---|---|
 //! | gateway | `client`, `request_stream`, `watermarks` |
 //! | core | `server`, `requests`, `live_queue`, `progress` |
-//! | both | `transport`, `codec`, `batches`, `convert`, `entry`, `subscribers`, `leaders`, `listings`, `status_report` |
+//! | both | `transport`, `codec`, `batches`, `convert`, `entry`, `subscribers`, `leaders`, `listings`, `core_address`, `status_report` |
 //!
 //! Invariants:
 //!
@@ -32,6 +32,7 @@ mod batches;
 mod client;
 mod codec;
 mod convert;
+mod core_address;
 mod entry;
 mod leaders;
 mod listings;
@@ -48,6 +49,7 @@ mod watermarks;
 use std::time::Duration;
 
 pub(crate) use client::{CoreLink, Handshake, LiveStream, Sender, StreamEnd, handshake};
+pub(crate) use core_address::CoreAddress;
 pub(crate) use leaders::Leaders;
 pub(crate) use request_stream::Unanswered;
 pub(crate) use server::LinkServer;

@@ -1,5 +1,5 @@
 //! Periodic updates that a gateway needs even when it has no deliveries: each shard's log position, for failing over to
-//! another core node, and each shard's leader, for routing sends.
+//! another core node, each shard's leader, for routing sends, and the addresses of the core nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,8 +8,8 @@ use logstore::id::{Bucket, LogIndex, NodeId, ShardId};
 use sequencer::Shard;
 use tokio::time::Instant;
 
-use super::proto::news;
-use super::{convert, leaders};
+use super::proto::{self, news};
+use super::{convert, core_address, leaders};
 use crate::backend::local::LocalCore;
 
 /// Interval for polling shard leaders and log positions. Sends to a shard whose leader has failed wait until the
@@ -25,6 +25,7 @@ pub(super) struct ProgressUpdates {
     ranges: Vec<(Bucket, Arc<Shard>)>,
     leads: Vec<Option<NodeId>>,
     dispatched: Vec<(ShardId, LogIndex)>,
+    cores: Vec<proto::CoreAddress>,
     looks: u64,
     next: Instant,
 }
@@ -33,7 +34,7 @@ impl ProgressUpdates {
     /// Starts with nothing sent, so the first poll reports everything.
     pub(super) fn new(core: Arc<LocalCore>) -> ProgressUpdates {
         let ranges = core.sequencer.ranges();
-        ProgressUpdates { core, ranges, leads: Vec::new(), dispatched: Vec::new(), looks: 0, next: Instant::now() }
+        ProgressUpdates { core, ranges, leads: Vec::new(), dispatched: Vec::new(), cores: Vec::new(), looks: 0, next: Instant::now() }
     }
 
     /// Waits until the next poll is due.
@@ -47,10 +48,23 @@ impl ProgressUpdates {
         if now < self.next {
             return Vec::new();
         }
-        let positions =
-            if self.looks.is_multiple_of(POLLS_PER_POSITION_UPDATE) { self.changed_positions() } else { Vec::new() };
+        let mut changes = Vec::new();
+        if self.looks.is_multiple_of(POLLS_PER_POSITION_UPDATE) {
+            changes.extend(self.changed_positions());
+            changes.extend(self.changed_cores());
+        }
         (self.looks, self.next) = (self.looks + 1, now + PROGRESS_POLL_INTERVAL);
-        positions.into_iter().chain(self.changed_leaders()).collect()
+        changes.extend(self.changed_leaders());
+        changes
+    }
+
+    fn changed_cores(&mut self) -> Option<news::What> {
+        let cores = core_address::encode_cores(self.core.sequencer());
+        if cores == self.cores {
+            return None;
+        }
+        self.cores.clone_from(&cores);
+        Some(news::What::Cores(proto::Cores { cores }))
     }
 
     fn changed_positions(&mut self) -> Vec<news::What> {

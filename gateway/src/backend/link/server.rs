@@ -33,6 +33,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::batches::in_batches;
 use super::codec::ProstCodec;
 use super::listings::ListingsMethod;
+use super::core_address::encode_cores;
 use super::live_queue::LiveQueue;
 use super::progress::ProgressUpdates;
 use super::requests::{ReadyResponse, RequestHandler};
@@ -68,7 +69,9 @@ pub(super) struct ServerState {
     pub(super) core: Arc<LocalCore>,
     node: NodeId,
     links: Mutex<HashMap<u64, Arc<LiveQueue>>>,
-    is_leaving: AtomicBool,
+    is_stopping: AtomicBool,
+    /// Whether the node is drained. Unlike stopping, this can be undone.
+    is_drained: AtomicBool,
     answering: AtomicUsize,
 }
 
@@ -80,7 +83,8 @@ impl LinkServer {
             core,
             node,
             links: Mutex::default(),
-            is_leaving: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
+            is_drained: AtomicBool::new(false),
             answering: AtomicUsize::new(0),
         });
         let called = LinkService { served: served.clone(), stopping: stopping.clone() };
@@ -105,13 +109,22 @@ impl LinkServer {
 
     /// Asks every gateway to reconnect, to this core node or another. The gateways' clients stay connected.
     pub(crate) fn ask_to_reconnect(&self) {
-        self.served.links.lock().values().for_each(|followed| followed.ask_to_switch_core());
+        let cores = encode_cores(self.served.core.sequencer());
+        self.served.links.lock().values().for_each(|followed| followed.ask_to_switch_core(cores.clone()));
+    }
+
+    /// Sends all gateways to other cores and turns new ones away, or accepts gateways again.
+    pub(crate) fn set_drained(&self, is_drained: bool) {
+        let was_drained = self.served.is_drained.swap(is_drained, Ordering::SeqCst);
+        if is_drained && !was_drained {
+            self.ask_to_reconnect();
+        }
     }
 
     /// Tells every gateway to move to another core, answers outstanding requests for at most `limit`, and then stops.
     pub(crate) async fn drain(&self, limit: Duration) {
-        self.served.is_leaving.store(true, Ordering::SeqCst);
-        self.served.links.lock().values().for_each(|followed| followed.ask_to_switch_core());
+        self.served.is_stopping.store(true, Ordering::SeqCst);
+        self.ask_to_reconnect();
         let deadline = tokio::time::Instant::now() + limit;
         let is_busy = || !self.served.links.lock().is_empty() || self.served.answering.load(Ordering::SeqCst) > 0;
         while is_busy() && tokio::time::Instant::now() < deadline {
@@ -121,6 +134,13 @@ impl LinkServer {
         while !self.task.is_finished() && tokio::time::Instant::now() < deadline + STOP_TIMEOUT {
             tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
         }
+    }
+}
+
+impl ServerState {
+    /// Whether gateways must use another core.
+    fn is_leaving(&self) -> bool {
+        self.is_stopping.load(Ordering::SeqCst) || self.is_drained.load(Ordering::SeqCst)
     }
 }
 
@@ -220,8 +240,9 @@ impl UnaryService<proto::Greeting> for HelloMethod {
             shards: served.core.shards().iter().map(|shard| u32::from(shard.0)).collect(),
             token_keys: bytes(keys.token),
             admin_keys: bytes(keys.admin),
-            leaving: served.is_leaving.load(Ordering::SeqCst),
+            leaving: served.is_leaving(),
             resumes: true,
+            cores: encode_cores(served.core.sequencer()),
         })))
     }
 }
@@ -269,8 +290,8 @@ impl GatewayRegistration {
         let followed = Arc::new(LiveQueue::new(served.core.shards()));
         served.core.tails.register(followed.id(), followed.clone());
         served.links.lock().insert(link, followed.clone());
-        if served.is_leaving.load(Ordering::SeqCst) {
-            followed.ask_to_switch_core();
+        if served.is_leaving() {
+            followed.ask_to_switch_core(encode_cores(served.core.sequencer()));
         }
         tracing::info!(link, "a gateway connected to this core node");
         GatewayRegistration { served, link, followed }

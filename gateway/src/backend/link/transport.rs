@@ -1,8 +1,7 @@
 //! Transport setup for both ends of the gateway-to-core link. All of the link's transport security belongs here.
 //!
 //! Invariant: with cluster certificates, both ends present a certificate signed by the cluster's CA, and the core
-//! node's certificate is valid for the address being dialled. Without certificates, both ends use loopback addresses,
-//! because the configuration rejects any other address.
+//! node's certificate is valid for the configured address or the published node id. Without certificates, both ends use loopback addresses.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -21,8 +20,8 @@ use super::{CONNECT_TIMEOUT, CONNECTION_WINDOW_BYTES, KEEP_ALIVE, KEEP_ALIVE_TIM
 /// Maximum number of concurrent streams per gateway: four, plus a few that are closing.
 const STREAMS_MAX: u32 = 16;
 
-/// Creates a channel to a core. It connects on first use.
-pub(super) fn channel_to(core: SocketAddr, tls: Option<&PeerTls>) -> Result<Channel, tonic::transport::Error> {
+/// Creates a channel to a core whose certificate is valid for `name`. It connects on first use.
+pub(super) fn channel_to(core: SocketAddr, name: &str, tls: Option<&PeerTls>) -> Result<Channel, tonic::transport::Error> {
     let scheme = if tls.is_some() { "https" } else { "http" };
     let endpoint = Endpoint::from_shared(format!("{scheme}://{core}"))?
         .connect_timeout(CONNECT_TIMEOUT)
@@ -33,7 +32,7 @@ pub(super) fn channel_to(core: SocketAddr, tls: Option<&PeerTls>) -> Result<Chan
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true);
     let endpoint = match tls {
-        Some(tls) => endpoint.tls_config(tls.calling_name(&core.ip().to_string()))?,
+        Some(tls) => endpoint.tls_config(tls.calling_name(name))?,
         None => endpoint,
     };
     Ok(endpoint.connect_lazy())

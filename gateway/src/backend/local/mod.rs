@@ -2,9 +2,11 @@
 //!
 //! `about` publishes this node's metadata, and `gateway_status` publishes the status of the gateways connected to it.
 //! `exports` holds the snapshots that are being exported. `auditor` records administrative actions.
+//! `core_addresses` lists where gateways reach the cores.
 
 pub mod about;
 pub(crate) mod auditor;
+pub(crate) mod core_addresses;
 pub(crate) mod exports;
 pub(crate) mod gateway_status;
 

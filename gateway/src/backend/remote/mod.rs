@@ -4,6 +4,7 @@
 //! Invariants:
 //!
 //! - Live deliveries of all shards come from one core node, while sends go to each shard's leader ([`routes`]).
+//! - The configured addresses are only seeds. The gateway learns the other core nodes from the cluster.
 //! - After a failover, connections that were caught up resume from the last fully delivered log entry. All other
 //!   connections resubscribe with their sync cursors, so anything they missed is read from the log.
 //! - A request in flight is retried if that is harmless. Otherwise its caller learns that the outcome is unknown.
@@ -12,6 +13,7 @@
 //! - Every request made for a user carries the user's credential, which their connection stores.
 
 mod listings;
+mod known_cores;
 mod routes;
 mod watches;
 
@@ -31,11 +33,12 @@ use sequencer::PeerTls;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use self::known_cores::KnownCores;
 use self::routes::Routes;
 use super::caller::Caller;
 use super::core::{Answer, Core, Positions, SubscribeError};
 use super::handles::{ConnectionHandle, GatewayHandle};
-use super::link::{CoreLink, Handshake, LiveStream, Sender, StreamEnd, Unanswered, Watermarks, handshake};
+use super::link::{CoreAddress, CoreLink, Handshake, LiveStream, Sender, StreamEnd, Unanswered, Watermarks, handshake};
 use super::missed::Missed;
 use crate::auth::ClusterKeys;
 use crate::wire::operation::{Effect, Operation};
@@ -44,10 +47,12 @@ use crate::wire::operation::{Effect, Operation};
 pub(super) const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 /// How long a request waits for a reachable core node, across all attempts.
 const RETRY_TIME_LIMIT: Duration = Duration::from_secs(10);
+/// The reason for not using a core node that asks gateways to go elsewhere.
+const CORE_IS_LEAVING: &str = "the core node is stopping or drained";
 
 /// The client through which a gateway `G` reaches its remote cores.
 pub(crate) struct RemoteCore<G> {
-    cores: Vec<SocketAddr>,
+    known: Mutex<KnownCores>,
     tls: Option<PeerTls>,
     /// The gateway's client address, which is reported to cores.
     listen: SocketAddr,
@@ -70,20 +75,18 @@ pub(crate) enum UpstreamCoreNode {
 }
 
 impl<G: GatewayHandle> RemoteCore<G> {
-    /// Waits until one of `cores` responds with the cluster's history id and shards. `listen` is the gateway's client
+    /// Waits until one of `seeds` responds with the cluster's history id and shards. `listen` is the gateway's client
     /// address. `failed` is called with the error each time all core nodes have been tried without success.
     pub(crate) async fn find(
-        mut cores: Vec<SocketAddr>,
+        seeds: Vec<SocketAddr>,
         tls: Option<PeerTls>,
         listen: SocketAddr,
         failed: impl Fn(&str),
     ) -> Arc<RemoteCore<G>> {
-        // Start at a random core node, so that gateways with the same list spread across the nodes.
-        let first = rand::random_range(0..cores.len().max(1));
-        cores.rotate_left(first);
+        let mut known = KnownCores::new(seeds.clone());
         let mut is_told = false;
         let greeted = loop {
-            match first_handshake(&cores, tls.as_ref()).await.inspect_err(|why| failed(why)) {
+            match first_handshake(&mut known, tls.as_ref()).await.inspect_err(|why| failed(why)) {
                 Ok(greeted) => break greeted,
                 Err(why) if !is_told => tracing::warn!(why, "no core node is reachable yet; waiting for one"),
                 Err(_) => {}
@@ -93,8 +96,8 @@ impl<G: GatewayHandle> RemoteCore<G> {
         };
         let (link, followed) = watch::channel(None);
         Arc::new(RemoteCore {
-            routes: Arc::new(Routes::new(cores.clone(), tls.clone(), greeted.history, followed)),
-            cores,
+            routes: Arc::new(Routes::new(seeds, tls.clone(), greeted.history, followed)),
+            known: Mutex::new(known),
             tls,
             listen,
             history: greeted.history,
@@ -122,9 +125,14 @@ impl<G: GatewayHandle> RemoteCore<G> {
         self.followed.lock().clone()
     }
 
+    /// The core nodes to try, in order. `left` is the core that the gateway has just stopped using.
+    fn candidates(&self, left: Option<&CoreAddress>) -> std::vec::IntoIter<CoreAddress> {
+        self.known.lock().candidates(left).into_iter()
+    }
+
     async fn connect_to_core(
         &self,
-        core: SocketAddr,
+        core: &CoreAddress,
         gateway: &Weak<G>,
     ) -> Result<(Handshake, Arc<CoreLink>, LiveStream), String> {
         let said = |status: tonic::Status| status.message().to_string();
@@ -133,6 +141,10 @@ impl<G: GatewayHandle> RemoteCore<G> {
             return Err(
                 "the core node has a different history id: restart this gateway so that its clients resync".into()
             );
+        }
+        self.known.lock().learn(greeted.cores.clone());
+        if greeted.is_leaving {
+            return Err(CORE_IS_LEAVING.into());
         }
         self.keys.learn(&greeted.keys);
         let (link, live) =
@@ -148,7 +160,7 @@ impl<G: GatewayHandle> RemoteCore<G> {
         self.link.send_replace(Some(link.clone()));
     }
 
-    fn record_core_connection_failure(&self, last: SocketAddr, why: &str) {
+    fn record_core_connection_failure(&self, last: &CoreAddress, why: &str) {
         *self.followed.lock() = UpstreamCoreNode::Nobody(format!("{last}: {why}"));
     }
 
@@ -203,12 +215,19 @@ impl<G: GatewayHandle> RemoteCore<G> {
     }
 }
 
-/// Returns the handshake of the first core that responds, or the last error.
-async fn first_handshake(cores: &[SocketAddr], tls: Option<&PeerTls>) -> Result<Handshake, String> {
+/// Returns the handshake of the first core that accepts gateways, or the last error. A drained core still names the
+/// others.
+async fn first_handshake(known: &mut KnownCores, tls: Option<&PeerTls>) -> Result<Handshake, String> {
     let mut why = "no core node is configured".to_string();
-    for core in cores {
-        match handshake(*core, tls).await {
-            Ok((_, greeted)) => return Ok(greeted),
+    for core in known.candidates(None) {
+        match handshake(&core, tls).await {
+            Ok((_, greeted)) => {
+                known.learn(greeted.cores.clone());
+                if !greeted.is_leaving {
+                    return Ok(greeted);
+                }
+                why = format!("{core}: {CORE_IS_LEAVING}");
+            }
             Err(status) => why = format!("{core}: {}", status.message()),
         }
     }
@@ -219,15 +238,16 @@ async fn first_handshake(cores: &[SocketAddr], tls: Option<&PeerTls>) -> Result<
 /// A node that is shutting down keeps receiving requests until the gateway has connected to another.
 async fn follow<G: GatewayHandle>(cores: Arc<RemoteCore<G>>, gateway: Weak<G>) {
     let (mut failed, mut left, mut watermarks) = (0, None::<Arc<CoreLink>>, Watermarks::new(cores.shards.clone()));
-    for core in cores.cores.iter().copied().cycle() {
-        match cores.connect_to_core(core, &gateway).await {
+    let mut untried = cores.candidates(None);
+    while let Some(core) = untried.next() {
+        match cores.connect_to_core(&core, &gateway).await {
             Ok((greeted, link, live)) => {
                 let Some(here) = gateway.upgrade() else { return link.close() };
                 // First deliver everything that is still queued from the previous core node, because the new node may
                 // be behind it. If an entry from the previous node were delivered after a response from the new node,
                 // the client's sync cursor would skip the entries between the two.
                 here.flush_deliveries();
-                cores.switch_to_core(core, greeted.node, &link);
+                cores.switch_to_core(greeted.address, greeted.node, &link);
                 left.take().inspect(|left| left.finish());
                 if !greeted.resumes {
                     watermarks = Watermarks::new(cores.shards.clone());
@@ -239,7 +259,9 @@ async fn follow<G: GatewayHandle>(cores: Arc<RemoteCore<G>>, gateway: Weak<G>) {
                 tokio::spawn(watches::renew_watches(here, link.clone()));
                 let over = link.receive_live_updates(live, &gateway, &mut watermarks).await;
                 tracing::warn!(%core, ?over, "lost the link to a core node; trying the next one");
-                cores.record_core_connection_failure(core, &format!("{over:?}"));
+                cores.record_core_connection_failure(&core, &format!("{over:?}"));
+                cores.known.lock().learn(link.cores());
+                untried = cores.candidates(Some(&core));
                 if over == StreamEnd::Leaves {
                     (failed, left) = (0, Some(link));
                 } else {
@@ -250,14 +272,17 @@ async fn follow<G: GatewayHandle>(cores: Arc<RemoteCore<G>>, gateway: Weak<G>) {
             }
             Err(why) => {
                 tracing::debug!(%core, why, "cannot connect to a core node");
-                cores.record_core_connection_failure(core, &why);
+                cores.record_core_connection_failure(&core, &why);
                 failed += 1;
             }
         }
         if gateway.strong_count() == 0 {
             return;
         }
-        if failed >= cores.cores.len() {
+        if untried.as_slice().is_empty() {
+            untried = cores.candidates(None);
+        }
+        if failed >= cores.candidates(None).len() {
             failed = 0;
             if let Some(left) = left.take() {
                 cores.link.send_replace(None);

@@ -24,7 +24,7 @@ use sequencer::PeerTls;
 use smallvec::SmallVec;
 use tokio::sync::watch;
 
-use crate::backend::link::{CoreLink, Leaders, LiveStream, Sender, handshake};
+use crate::backend::link::{CoreAddress, CoreLink, Leaders, LiveStream, Sender, handshake};
 
 /// After a shard's leader changes, sends keep going to the old leader for this long if messages are still in flight
 /// there. Switching could reorder them. Forwarding through a non-leader costs 1 ms, while resending an out-of-order
@@ -40,7 +40,7 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
 /// The routing table, and the links to leaders.
 pub(super) struct Routes {
-    cores: Vec<SocketAddr>,
+    seeds: Vec<SocketAddr>,
     tls: Option<PeerTls>,
     history: HistoryId,
     followed: watch::Receiver<Option<Arc<CoreLink>>>,
@@ -77,15 +77,15 @@ struct RouteBatch {
 }
 
 impl Routes {
-    /// Creates a router for the core nodes at the addresses `cores`. It uses only nodes whose history id is `history`.
+    /// Creates a router for the cluster of the core nodes at `seeds`. It uses only nodes whose history id is `history`.
     /// The fallback route is `followed`, the link that carries live deliveries.
     pub(super) fn new(
-        cores: Vec<SocketAddr>,
+        seeds: Vec<SocketAddr>,
         tls: Option<PeerTls>,
         history: HistoryId,
         followed: watch::Receiver<Option<Arc<CoreLink>>>,
     ) -> Routes {
-        Routes { cores, tls, history, followed, state: Mutex::default() }
+        Routes { seeds, tls, history, followed, state: Mutex::default() }
     }
 
     /// Forwards messages to core nodes. The callback `done` receives the outcomes of all the messages, in order.
@@ -184,11 +184,14 @@ impl Routes {
         self.state.lock().links.remove(&node);
     }
 
-    /// Opens a link to `node`. Finds its address by asking each core for its node id.
+    /// Opens a link to `node`. Uses the address that it has published, or else asks each seed for its node id.
     async fn open(&self, node: NodeId) -> Option<(Arc<CoreLink>, LiveStream)> {
-        for core in &self.cores {
-            let Ok((channel, greeted)) = handshake(*core, self.tls.as_ref()).await else { continue };
-            if (greeted.node, greeted.history) == (node, self.history) {
+        let mut cores = self.followed.borrow().as_ref().map(|followed| followed.cores()).unwrap_or_default();
+        cores.retain(|core| core.node() == Some(node));
+        cores.extend(self.seeds.iter().copied().map(CoreAddress::Seed));
+        for core in &cores {
+            let Ok((channel, greeted)) = handshake(core, self.tls.as_ref()).await else { continue };
+            if (greeted.node, greeted.history) == (node, self.history) && !greeted.is_leaving {
                 return CoreLink::open(&channel, node).await.ok();
             }
         }
