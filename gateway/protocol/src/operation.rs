@@ -685,6 +685,26 @@ operations! {
         UpgradeCluster = 942, "admin.upgrade_cluster", UpgradeCluster => UpgradedCluster, Admin, Repeats,
             frame_bounds UpgradeCluster.without,
             handler admin::upgrade::upgrade;
+        /// Starts moving a node's leaderships and clients to other nodes.
+        DrainNode = 943, "admin.drain_node", DrainNode => NodeChange, Admin, Repeats,
+            refuses NotAllowed,
+            handler admin::membership::drain;
+        /// Starts removing a node from the cluster.
+        RemoveNode = 944, "admin.remove_node", RemoveNode => NodeChange, Admin, Repeats,
+            refuses NotAllowed,
+            handler admin::membership::remove;
+        /// Starts replacing a node.
+        ReplaceNode = 945, "admin.replace_node", ReplaceNode => NodeChange, Admin, Repeats,
+            refuses NotAllowed,
+            handler admin::membership::replace;
+        /// Returns a node to service.
+        CancelNodeChange = 946, "admin.cancel_node_change", CancelNodeChange => NodeChange, Admin, Once,
+            refuses NotAllowed,
+            handler admin::membership::cancel;
+        /// Returns a node's state and the progress of its latest change.
+        GetNodeChange = 947, "admin.get_node_change", GetNodeChange => NodeChange, Admin, Reads,
+            refuses NotAllowed,
+            handler admin::membership::progress;
         SetWebhook = 950, "webhook.set", SetWebhook => WebhookList, Admin, Repeats,
             refuses TooLong LimitReached,
             limits webhook_name_bytes[SetWebhook.name] webhook_text_bytes[SetWebhook.url SetWebhook.secret] webhooks,

@@ -119,6 +119,9 @@ impl Config {
         require(cluster.zone.len() <= ZONE_BYTES_MAX, "cluster.zone", || {
             format!("must be at most {ZONE_BYTES_MAX} bytes")
         })?;
+        require(cluster.move_bytes_per_second.0 >= 64 << 10, "cluster.move_bytes_per_second", || {
+            "must be at least 64KiB".into()
+        })?;
         require(is_loopback(cluster.listen) || self.has_cluster_tls(), "cluster.listen", || {
             format!(
                 "{} is not a loopback address and there is no certificate: set cluster.tls.ca, cluster.tls.cert and \

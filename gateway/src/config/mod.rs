@@ -171,10 +171,12 @@ pub struct ClusterConfig {
     pub listen: SocketAddr,
     /// The `host:port` advertised to other nodes. If empty, `listen`.
     pub address: String,
-    /// Nodes to contact in order to join their cluster. Used only by a node that is not yet a member.
+    /// Nodes to contact in order to join their cluster. Used only by a node that has no replicas yet, or has lost them.
     pub join: Vec<String>,
     /// The machine's zone (failure domain).
     pub zone: String,
+    /// Maximum rate at which segment files are copied to a replica that is joining or far behind.
+    pub move_bytes_per_second: Size,
     /// Certificates with which nodes authenticate each other.
     pub tls: ClusterTlsConfig,
 }
@@ -384,6 +386,7 @@ impl Default for Config {
                 address: String::new(),
                 join: Vec::new(),
                 zone: String::new(),
+                move_bytes_per_second: Size(sequencer::MOVE_BYTES_PER_SECOND),
                 tls: ClusterTlsConfig::default(),
             },
             core: CoreConfig { listen: None },

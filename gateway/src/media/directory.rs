@@ -157,6 +157,17 @@ impl Directory {
         }
     }
 
+    /// Returns one completed upload from each subdirectory: at most 256, and none only if there are none.
+    pub(crate) fn sample(&self) -> io::Result<Vec<MediaId>> {
+        let mut sample = Vec::new();
+        for subdirectory in self.disk.list_dirs(COMPLETED_DIR)? {
+            let files = std::fs::read_dir(self.root.join(COMPLETED_DIR).join(subdirectory))?;
+            let mut ids = files.flatten().filter_map(|file| u64::from_str_radix(file.file_name().to_str()?, 16).ok());
+            sample.extend(ids.next().map(MediaId));
+        }
+        Ok(sample)
+    }
+
     /// Deletes a file if it exists. Readers that have it open can continue.
     pub(crate) fn remove(&self, media: MediaId) -> io::Result<()> {
         self.remove_if_exists(&partial_path(media))?;

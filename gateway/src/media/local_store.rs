@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //!
-//! - A file is stored on the node where its upload was requested.
+//! - A file is stored on the node where its upload was requested. Once that node is removed, its heir has the file.
 //! - Any node can sign URLs for any other, because they share the key.
 //! - No URL is signed for a node that is known to be unreachable.
 
@@ -18,7 +18,7 @@ use sequencer::MediaAbout;
 use super::directory::Directory;
 use super::signed_url::UrlKey;
 
-/// A function that returns the base URL at which clients reach another node's HTTP port.
+/// A function that returns where clients get the files that were uploaded to another node.
 pub(crate) type NodeAddressLookup = Arc<dyn Fn(NodeId) -> Address + Send + Sync>;
 
 /// Whether clients can reach a node's HTTP port, and at which URL.
@@ -30,6 +30,10 @@ pub(crate) enum Address {
     Unadvertised,
     /// The node is not responding to the other nodes of the cluster.
     Away,
+    /// The node was removed, and this node is the heir of its files.
+    Inherited,
+    /// The node was removed, and its files were given up.
+    GivenUp,
 }
 
 /// How long a client is asked to wait before retrying when the node that stores a file is down.
@@ -60,11 +64,16 @@ impl LocalStore {
 
     fn base_url_of(&self, node: NodeId) -> Result<String, RequestError> {
         let address = match &self.others {
+            Some(others) if node != self.node => others(node),
             _ if self.holds(node) => self.here.clone(),
-            Some(others) => others(node),
-            None => Address::Away,
+            _ => Address::Away,
         };
         match address {
+            Address::Inherited => self.base_url_of(self.node),
+            Address::GivenUp => {
+                let why = format!("this file was stored on node {node}, which was removed together with its files");
+                Err(RequestError::new(Code::NoSuchMedia, why))
+            }
             Address::At(base) => Ok(base),
             Address::Unadvertised => {
                 let why = format!("node {node} cannot transfer files: its media.url is not set");
@@ -85,8 +94,13 @@ impl MediaStore for LocalStore {
     }
 
     fn holds(&self, place: NodeId) -> bool {
-        // A file recorded with node id 0 is in an S3 bucket, so it is never in this store.
-        place == self.node || self.others.is_none() && place != NodeId(0)
+        match &self.others {
+            _ if place == self.node => true,
+            // Any node may sweep a file that was given up, since only its row is left to delete.
+            Some(others) => matches!(others(place), Address::Inherited | Address::GivenUp),
+            // A file recorded with node id 0 is in an S3 bucket, so it is never in this store.
+            None => place != NodeId(0),
+        }
     }
 
     fn upload(&self, media: MediaId, about: &MediaAbout, expires: TimeMs) -> Result<SignedRequest, RequestError> {

@@ -1,4 +1,5 @@
-//! Manual cluster bootstrap. The first node creates the cluster, and each other node asks it for a node id.
+//! How a node gets its id. The first node creates the cluster, and each other node asks to join: the first node while
+//! the cluster is being created, and any node once it runs.
 //!
 //! ```text
 //! DATA/founding.toml    on the first node: like cluster.toml, with the initial node count and the nodes admitted so far
@@ -8,7 +9,7 @@
 //! Invariants:
 //!
 //! - A node id is persisted before it is returned to anyone.
-//! - No node starts serving until all nodes have been assigned their ids.
+//! - No node of a new cluster starts serving until all its nodes have been assigned their ids.
 //! - `node.toml` is written last, so an interrupted bootstrap resumes where it stopped.
 //! - A refused join request changes nothing.
 
@@ -17,9 +18,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use logstore::id::{HistoryId, NodeId};
-use sequencer::{JoinError, JoinRequest, Level, PeerTls, Register, ask_for_place, give_places};
+use sequencer::{JoinRequest, Joined, Level, PeerTls, Register, give_places};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::certificates::Certificates;
 use super::checks::check;
@@ -27,20 +28,19 @@ use super::cluster_file::{Bootstrap, ClusterFile, NODES_MAX};
 use super::data_dir::{DataDir, DataDirError, has_journal, io, owner_of_this_process, write_synced};
 use super::error::StartError;
 use super::http_server::HttpServer;
+use super::join_request::{JOIN_RETRY_INTERVAL, JoinClient};
 use super::keys;
+use super::membership::Member;
 use super::port::Port;
 use super::status::StatusSource;
 use crate::config::{Config, MemoryPlan};
-use crate::edge::http::StatusPage;
+use crate::edge::http::{Readiness, StatusPage};
 
 const FOUNDING_FILE: &str = "founding.toml";
 const JOINING_FILE: &str = "joining.toml";
 /// How long a joining node waits for the cluster to be reachable. The operator should have started the first node by
 /// then.
-const CLUSTER_UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Interval between join requests. It bounds how long the nodes that joined earlier keep waiting after the last node
-/// has joined.
-const JOIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const CLUSTER_UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The contents of `joining.toml`, which identifies a node while it is joining a cluster.
 #[derive(Serialize, Deserialize)]
@@ -89,7 +89,7 @@ pub(super) async fn resolve_cluster(
     lock: &DataDir,
     certificates: &Certificates,
     now: &str,
-) -> Result<Option<ClusterFile>, StartError> {
+) -> Result<Option<Member>, StartError> {
     let peer_tls = certificates.peer_tls_config();
     let tls = peer_tls.as_ref();
     let (dir, file) = (lock.path(), ClusterFile::read(lock.path())?);
@@ -98,19 +98,22 @@ pub(super) async fn resolve_cluster(
             require_unused_directory(lock)?;
         }
         remove_bootstrap_files(dir)?;
-        return Ok(file);
+        return Ok(file.map(Member::of));
     }
     let (founding, is_joining) =
         (ClusterFile::read_bootstrap_file(&dir.join(FOUNDING_FILE))?, dir.join(JOINING_FILE).exists());
-    let (register, key) = match founding {
+    let (joined, key) = match founding {
         Some((plan, founding)) => {
             let what = format!("all {} nodes to join the new cluster; start the others with --join", founding.wanted);
-            serve_http_during(config, certificates, what, admit_nodes(config, plan, founding, tls)).await?
+            let (register, key) =
+                serve_http_during(config, certificates, what, |_| admit_nodes(config, plan, founding, tls)).await?;
+            (Joined::Founding(register), key)
         }
         None if !config.cluster.join.is_empty() => {
             require_unused_directory(lock)?;
-            let what = format!("the cluster at {} to admit this node and all others", config.cluster.join.join(", "));
-            serve_http_during(config, certificates, what, join(config, dir, tls, CLUSTER_UNREACHABLE_TIMEOUT)).await?
+            let what = format!("the cluster at {} to admit this node", config.cluster.join.join(", "));
+            let step = |readiness| join(config, dir, tls, readiness, CLUSTER_UNREACHABLE_TIMEOUT);
+            serve_http_during(config, certificates, what, step).await?
         }
         None if is_joining => {
             return Err(StartError::new(
@@ -118,30 +121,35 @@ pub(super) async fn resolve_cluster(
                 "pass the address of one of that cluster's nodes again: --join ADDR",
             ));
         }
-        None => return Ok(file),
+        None => return Ok(file.map(Member::of)),
     };
-    let node = register
-        .node(key)
-        .ok_or_else(|| StartError::new("the cluster's node list does not include this node", "report this as a bug"))?;
-    let plan = ClusterFile { cluster: register.cluster, shards: register.shards, nodes: register.nodes };
-    plan.init_locked_directory(lock, node, register.level, config.dev, now)?;
+    let (member, node, level) = match joined {
+        Joined::Running(admission) => (Member::admitted(dir, &admission)?, admission.node, admission.level),
+        Joined::Founding(register) => {
+            let missing = || StartError::new("the cluster's node list does not include this node", "report this as a bug");
+            let node = register.node(key).ok_or_else(missing)?;
+            let Register { cluster, shards, nodes, level, .. } = register;
+            (Member::of(ClusterFile { cluster, shards, nodes }), node, level)
+        }
+    };
+    member.file.init_locked_directory(lock, node, level, config.dev, now)?;
     remove_bootstrap_files(dir)?;
-    Ok(Some(plan))
+    Ok(Some(member))
 }
 
 /// Serves the HTTP port (health and status) while the bootstrap future `step` runs, which lasts until the operator has
 /// started the last node.
-async fn serve_http_during<T>(
+async fn serve_http_during<T, F: Future<Output = Result<T, StartError>>>(
     config: &Config,
     certificates: &Certificates,
     what: String,
-    step: impl Future<Output = Result<T, StartError>>,
+    step: impl FnOnce(Arc<Readiness>) -> F,
 ) -> Result<T, StartError> {
     let source = StatusSource::without_identity(config, &MemoryPlan::of(config), config.listen);
     let status = Arc::new(move |query| StatusPage::Node(source.status(query)));
     let http_server = HttpServer::open(config, certificates, status)?;
     http_server.readiness.wait_for(what);
-    let outcome = step.await;
+    let outcome = step(http_server.readiness.clone()).await;
     http_server.close().await;
     outcome
 }
@@ -168,57 +176,48 @@ async fn admit_nodes(
     Ok((register, first.key))
 }
 
-/// Runs on a joining node: asks to join, and waits until every node has an id. If this node is not assigned an id, its
-/// data directory is left unchanged.
+/// Runs on a joining node: asks to join and, if the cluster is new, waits until every node has an id. If this node is
+/// not assigned an id, its data directory is left unchanged.
 async fn join(
     config: &Config,
     dir: &Path,
     tls: Option<&PeerTls>,
+    readiness: Arc<Readiness>,
     patience: Duration,
-) -> Result<(Register, u128), StartError> {
+) -> Result<(Joined, u128), StartError> {
     let (address, common) = (own_address(config)?, keys::fingerprint(config)?);
     let (key, mut cluster) = load_or_create_join_key(dir)?;
-    let who = JoinRequest { key, address, common };
-    let register = request_join_until_all_joined(&config.cluster.join, dir, &who, &mut cluster, tls, patience).await;
-    if register.is_err() && cluster.is_none() {
+    let (addresses, request) = (config.cluster.join.clone(), JoinRequest { key, address, common });
+    let client = JoinClient { addresses, request, former_key: None, tls: tls.cloned(), readiness };
+    let joined = request_join_until_all_joined(&client, dir, &mut cluster, patience).await;
+    if joined.is_err() && cluster.is_none() {
         remove_bootstrap_files(dir)?;
     }
-    Ok((register?, key))
+    Ok((joined?, key))
 }
 
 async fn request_join_until_all_joined(
-    addresses: &[String],
+    client: &JoinClient,
     dir: &Path,
-    who: &JoinRequest,
     cluster: &mut Option<HistoryId>,
-    tls: Option<&PeerTls>,
     patience: Duration,
-) -> Result<Register, StartError> {
-    let (mut heard, mut there) = (Instant::now(), 0);
+) -> Result<Joined, StartError> {
+    let (key, mut there) = (client.request.key, 0);
     loop {
-        let register = match send_join_requests(addresses, who, tls).await? {
-            Ok(register) => register,
-            Err(why) if heard.elapsed() > patience => {
-                let what = format!("no node of the cluster is reachable: {why}");
-                return Err(StartError::new(
-                    what,
-                    "start the cluster's first node, or correct --join; then start this node again",
-                ));
-            }
-            Err(why) => {
-                tracing::info!(%why, "no node of the cluster is reachable yet");
-                sleep(JOIN_RETRY_INTERVAL).await;
-                continue;
+        let register = match client.until_answered(patience).await? {
+            Joined::Founding(register) => register,
+            Joined::Running(admission) => {
+                return pin_cluster(dir, key, cluster, admission.cluster).map(|()| Joined::Running(admission));
             }
         };
-        heard = Instant::now();
-        pin_cluster(dir, who.key, cluster, register.cluster)?;
+        pin_cluster(dir, key, cluster, register.cluster)?;
         if register.is_complete() {
-            return Ok(register);
+            return Ok(Joined::Founding(register));
         }
+        client.readiness.wait_for(format!("all {} nodes to join the new cluster", register.wanted));
         if register.nodes.len() != there {
             there = register.nodes.len();
-            let node = register.node(who.key).map_or(0, |node| node.0);
+            let node = register.node(key).map_or(0, |node| node.0);
             tracing::info!(
                 node,
                 there,
@@ -228,26 +227,6 @@ async fn request_join_until_all_joined(
         }
         sleep(JOIN_RETRY_INTERVAL).await;
     }
-}
-
-/// Sends the join request to each address. Returns the first response, or the reason why each address is unreachable.
-async fn send_join_requests(
-    addresses: &[String],
-    who: &JoinRequest,
-    tls: Option<&PeerTls>,
-) -> Result<Result<Register, String>, StartError> {
-    let mut unreachable = Vec::new();
-    for address in addresses {
-        match ask_for_place(address, who, tls).await {
-            Ok(register) => return Ok(Ok(register)),
-            Err(JoinError::Unreachable(why)) => unreachable.push(format!("{address} ({why})")),
-            Err(JoinError::Refused(why)) => {
-                let what = format!("{address} refused to admit this node: {why}");
-                return Err(StartError::new(what, "nothing was changed"));
-            }
-        }
-    }
-    Ok(Err(unreachable.join(", ")))
 }
 
 /// The address at which other nodes reach this one. A wildcard listen address cannot be used.
@@ -320,14 +299,14 @@ fn write_joining_file(dir: &Path, key: u128, cluster: Option<HistoryId>) -> Resu
 
 /// Removes `founding.toml` and `joining.toml`, which are obsolete once the node's identity file exists.
 fn remove_bootstrap_files(dir: &Path) -> Result<(), StartError> {
-    for name in [FOUNDING_FILE, JOINING_FILE] {
-        let path = dir.join(name);
-        match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(io("remove", &path)(error).into()),
-            _ => {}
-        }
+    [FOUNDING_FILE, JOINING_FILE].into_iter().try_for_each(|name| remove_if_exists(&dir.join(name)))
+}
+
+pub(super) fn remove_if_exists(path: &Path) -> Result<(), StartError> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(io("remove", path)(error).into()),
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -344,7 +323,8 @@ mod tests {
         let mut config = Config { data_dir: dir.path().into(), ..Config::dev() };
         config.cluster.listen = ([127, 0, 0, 1], 7512).into();
         config.cluster.join = vec![closed.clone()];
-        let refused = join(&config, dir.path(), None, Duration::ZERO).await.unwrap_err().to_string();
+        let refused = join(&config, dir.path(), None, Arc::new(Readiness::starting()), Duration::ZERO).await;
+        let refused = refused.err().unwrap().to_string();
         assert!(refused.contains("no node of the cluster is reachable") && refused.contains(&closed), "{refused}");
         assert_eq!(names(), before);
     }

@@ -1,6 +1,6 @@
-//! `cluster.toml`: the list of the cluster's nodes, which each node stores next to `node.toml`.
+//! `cluster.toml`: the cluster's nodes at the time when this node joined it. `peers.toml` has later changes.
 //!
-//! Invariants: the file is identical on every node. It is written before the node's identity, so a cluster member never
+//! Invariant: the file is written before the node's identity, so a cluster member never
 //! starts as a single node.
 
 use super::data_dir::{DataDir, DataDirError, Identity, io, new_history, owner_of_this_process, write_synced};

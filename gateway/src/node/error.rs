@@ -99,6 +99,7 @@ pub(super) fn from_sequencer(error: sequencer::Error, data_dir: &Path) -> StartE
             error.to_string(),
             "nothing was changed: check the addresses and certificates of both nodes",
         ),
+        sequencer::Error::Removed { .. } => removed_node_error(error.to_string(), data_dir),
         sequencer::Error::Twin { .. } => StartError::new(
             error.to_string(),
             "nothing was changed: to replace the other node with this one, stop the other node first",
@@ -108,6 +109,12 @@ pub(super) fn from_sequencer(error: sequencer::Error, data_dir: &Path) -> StartE
             "start again; if the error persists, see the log above for what a shard is waiting for",
         ),
     }
+}
+
+/// The error for a node that is started after its removal from the cluster.
+pub(super) fn removed_node_error(what: String, data_dir: &Path) -> StartError {
+    let dir = data_dir.display();
+    StartError::new(what, format!("delete {dir}; to use this machine again, join with an empty directory as a new node"))
 }
 
 /// Returns the advice shown to the operator when the data directory is corrupt.

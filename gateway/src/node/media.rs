@@ -11,9 +11,9 @@ use super::error::StartError;
 use crate::backend::local::about::NodeMetadata;
 use crate::config::Config;
 use crate::edge::http::{LocalMedia, Transfers};
-use crate::media::{self, Address, NodeAddressLookup, UrlKey};
+use crate::media::{self, Address, LocalStore, NodeAddressLookup, UrlKey};
 
-/// Opens the media store and starts serving it.
+/// Opens the media store and starts serving it. Returns the store if it is a local directory.
 pub(super) fn start_media_store(
     config: &Config,
     key: UrlKey,
@@ -22,9 +22,9 @@ pub(super) fn start_media_store(
     sequencer: &Arc<Sequencer>,
     services: &Services,
     transfers: &Transfers,
-) -> Result<(), StartError> {
+) -> Result<Option<Arc<LocalStore>>, StartError> {
     let (clock, among): (Arc<dyn Clock>, _) = (sequencer.clock(), Arc::downgrade(sequencer));
-    let addresses = move |node| among.upgrade().map_or(Address::Away, |sequencer| address_of(node, &sequencer));
+    let addresses = move |place| among.upgrade().map_or(Address::Away, |sequencer| locate(place, node, &sequencer));
     let addresses = (!sequencer.nodes().is_empty()).then(|| Arc::new(addresses) as NodeAddressLookup);
     let opened = media::open(config, node, key, http, clock.clone(), addresses);
     let opened = opened.map_err(|error| {
@@ -33,12 +33,21 @@ pub(super) fn start_media_store(
             "correct [media] in the configuration, or set media.store = \"off\"",
         )
     })?;
-    let Some(storage) = opened else { return Ok(()) };
+    let Some(storage) = opened else { return Ok(None) };
     services.media.keep_by(media::policy(config, &storage));
-    if let Some(local_store) = storage.local_store {
+    if let Some(local_store) = storage.local_store.clone() {
         transfers.serve(LocalMedia { local_store, media: services.media.clone(), clock });
     }
-    Ok(())
+    Ok(storage.local_store)
+}
+
+/// Returns where clients get the files that were uploaded to the node `place`. `here` is this node.
+fn locate(place: NodeId, here: NodeId, sequencer: &Sequencer) -> Address {
+    match sequencer.cluster_map().map_or(Some(place), |map| map.media_holder(place)) {
+        None => Address::GivenUp,
+        Some(holder) if holder == here => Address::Inherited,
+        Some(holder) => address_of(holder, sequencer),
+    }
 }
 
 /// Returns the base URL at which clients reach another node's HTTP port, according to the metadata that the node

@@ -25,7 +25,7 @@ use futures::future::BoxFuture;
 use logstore::id::NodeId;
 use logstore::io::Written;
 use logstore::{Executor, Journal, JournalOptions};
-use sequencer::{Clock, NodeLevel, Peering, Sequencer, SequencerOptions, Startup, SystemClock};
+use sequencer::{Clock, NodeLevel, Sequencer, SequencerOptions, Startup, SystemClock};
 use tokio::task::JoinHandle;
 
 use self::certificates::Certificates;
@@ -33,7 +33,6 @@ use self::checks::{
     check, inconsistent_cluster_files_error, require_matching_dev_mode, require_matching_history_id,
     require_matching_segments,
 };
-use self::cluster_file::ClusterFile;
 use self::credentials::Credentials;
 use self::data_dir::{DataDir, HeldDataDir, Identity, owner_of_this_process};
 use self::http_server::HttpServer;
@@ -64,6 +63,7 @@ pub mod data_dir;
 mod error;
 mod http_server;
 mod ipconf;
+mod join_request;
 mod keys;
 mod level;
 mod lost_majority;
@@ -88,7 +88,7 @@ pub use bootstrap::found_cluster;
 pub use error::StartError;
 pub use keys::{FileReport, check_files, create_dev_keys, create_keys, inspect_files};
 pub use lost_majority::Survivor;
-pub use membership::convert_to_cluster;
+pub use membership::{convert_to_cluster, is_removed_directory};
 pub use peer_address::peer_address_mismatch;
 pub use providers::{open_provider, open_providers};
 pub use reload::{Reloader, is_read_once};
@@ -139,15 +139,6 @@ struct PreparedNode {
     status: Arc<StatusSource>,
     http_server: HttpServer,
     clock: Arc<dyn Clock>,
-    /// The node's cluster membership. `None` for a node that is not in a cluster.
-    cluster: Option<ClusterMembership>,
-}
-
-/// A node's cluster membership.
-struct ClusterMembership {
-    file: ClusterFile,
-    /// The port on which this node accepts connections from the other nodes.
-    port: Port,
 }
 
 /// The storage and delivery components.
@@ -183,6 +174,7 @@ impl Node {
         let now = humantime::format_rfc3339_seconds(std::time::SystemTime::now()).to_string();
         let lock = DataDir::lock(&config.data_dir, &owner_of_this_process(config.listen, &now))?;
         lost_majority::require_no_unfinished_recovery(&config.data_dir)?;
+        membership::refuse_removed_directory(&config.data_dir)?;
         // Check the dev mode setting and the key files before creating the node's identity, so that nothing is created
         // for a node that will not start.
         match lock.known_identity()? {
@@ -195,7 +187,6 @@ impl Node {
         drop((open_providers(&config)?, open_issuers(&config, Arc::new(SystemClock))?));
         let (keys, certificates) =
             (keys::open(&config)?, Certificates::load(&config.tls, &config.cluster.tls)?.start_expiry_monitor());
-        let peer_tls = certificates.peer_tls_config();
         let cluster = bootstrap::resolve_cluster(&config, &lock, &certificates, &now).await?;
         let identity = match (&cluster, lock.known_identity()?) {
             (Some(_), None) => {
@@ -213,37 +204,14 @@ impl Node {
             ));
         }
         let mut ready = PreparedNode::new(config, &plan, identity, DirectoryLock::Exclusive(lock), keys, certificates)?;
-        if let Some(file) = cluster {
-            ready.cluster =
-                Some(ClusterMembership { port: Port::bind(ready.config.cluster.listen, "cluster.listen")?, file });
-        }
         if let DirectoryLock::Exclusive(lock) = &mut ready.lock {
             lock.set_owner(&owner_of_this_process(ready.client_addr, &now))?;
         }
-        require_matching_segments(&ready.config, &ready.identity).await?;
         let written = Arc::new(Written::default());
-        ready.http_server.readiness.wait_for("the journal to be recovered");
-        let journal = open_journal(&ready.config, written.clone()).await?;
-        let startup = Startup::default();
-        let progress = startup.clone();
-        ready.http_server.readiness.explain_by(move || progress.waiting_for());
-        let (options, from) = (sequencer_options(&ready.config, &ready.identity), ready.identity.restored_from);
-        let (opened, clock) = (journal.clone(), ready.clock.clone());
-        let sequencer = match ready.cluster.take() {
-            None => Sequencer::open_restored_reporting(options, from, opened, clock, &startup).await,
-            Some(ClusterMembership { file, port }) => {
-                let peering = file
-                    .peering(&ready.identity)
-                    .map_err(|why| inconsistent_cluster_files_error(&ready.config, &why))?;
-                let peering = Peering { tls: peer_tls, ..peering };
-                let options = SequencerOptions { shards: file.shards, ..options };
-                tracing::info!(node = ready.identity.node.0, "waiting for a majority of the cluster's nodes");
-                let (level, listener) = (ready.level.clone(), port.listen()?);
-                peer_address::report(&ready.config);
-                Sequencer::open_among_reporting(options, peering, level, listener, opened, clock, &startup).await
-            }
+        let (journal, sequencer) = match cluster {
+            Some(member) => ready.open_member(member, &written).await?,
+            None => ready.open_standalone(&written).await?,
         };
-        let sequencer = sequencer.map_err(|error| error::from_sequencer(error, &ready.config.data_dir))?;
         require_matching_history_id(sequencer.history(), &ready.identity, &ready.config.data_dir)?;
         sequencer.limit_memory(plan.shard_memory_budget());
         level::reconcile(&ready.level, &sequencer).await?;
@@ -304,6 +272,11 @@ impl Node {
     /// Shuts down gracefully: asks clients to reconnect elsewhere, finishes requests in flight, and stops. All
     /// acknowledged writes are already synced to disk.
     pub async fn drain(self) {
+        drop(self.stop().await);
+    }
+
+    /// Shuts down like [`Node::drain`], and returns the lock on the data directory.
+    async fn stop(self) -> DirectoryLock {
         let Node { config, components, http_server, accepting, lock, .. } = self;
         http_server.readiness.drain();
         let (limit, others) = (config.drain_timeout.0, components.gateways.as_ref());
@@ -324,7 +297,7 @@ impl Node {
             tracing::error!("closing the journal panicked");
         }
         http_server.close().await;
-        drop(lock);
+        lock
     }
 }
 
@@ -349,7 +322,6 @@ impl PreparedNode {
             HttpServer::open(&config, &certificates, Arc::new(move |query| StatusPage::Node(asked.status(query))))?;
         let http_addr = http_server.addr;
         let clock = Arc::new(SystemClock);
-        let cluster = None;
         Ok(PreparedNode {
             level: level::directory_level_handle(&config.data_dir, &identity),
             config,
@@ -364,8 +336,21 @@ impl PreparedNode {
             status,
             http_server,
             clock,
-            cluster,
         })
+    }
+
+    /// Opens the journal and the shards of a node that is not in a cluster.
+    async fn open_standalone(&self, written: &Arc<Written>) -> Result<(Journal, Arc<Sequencer>), StartError> {
+        let (config, startup) = (&self.config, Startup::default());
+        require_matching_segments(config, &self.identity).await?;
+        self.http_server.readiness.wait_for("the journal to be recovered");
+        let journal = recover_journal(config, written.clone()).await?;
+        let journal = journal.map_err(|error| error::from_logstore(error, &config.data_dir))?;
+        let progress = startup.clone();
+        self.http_server.readiness.explain_by(move || progress.waiting_for());
+        let (options, from) = (sequencer_options(config, &self.identity), self.identity.restored_from);
+        let opened = Sequencer::open_restored_reporting(options, from, journal.clone(), self.clock.clone(), &startup).await;
+        Ok((journal, opened.map_err(|error| error::from_sequencer(error, &config.data_dir))?))
     }
 
     /// Builds the layers above the shards and starts accepting clients.
@@ -425,7 +410,9 @@ impl PreparedNode {
         let member = identity.key.map(|_| identity.node);
         let core = Some(CoreReloadTargets { keys, credentials, member, components: Arc::downgrade(&components) });
         let reloader = Reloader { certificates, core };
-        Ok(Node { config, identity, client_addr, http_addr, components, http_server, accepting, reloader, lock })
+        let node = Node { config, identity, client_addr, http_addr, components, http_server, accepting, reloader, lock };
+        membership::follow_cluster_map(&node);
+        Ok(node)
     }
 
     /// Builds the in-process request backend (`LocalCore`) on top of the shards, and starts its background tasks.
@@ -440,10 +427,12 @@ impl PreparedNode {
         if let Some(before) = before_send::open(config, clock.clone(), credentials)? {
             services.ask_first(before);
         }
+        let mut local_media = None;
         if !sequencer.is_read_only() {
             services.retain_by(config.retention.policy());
             let key = self.keys.media_urls.clone();
-            media::start_media_store(config, key, node, http_addr, sequencer, &services, &self.http_server.transfers)?;
+            let transfers = &self.http_server.transfers;
+            local_media = media::start_media_store(config, key, node, http_addr, sequencer, &services, transfers)?;
         }
         let issuers = Arc::new(open_issuers(config, clock.clone())?);
         tokio::spawn(keep_keys(Arc::downgrade(&issuers)));
@@ -467,6 +456,7 @@ impl PreparedNode {
             hooks: Hooks::start(sequencer.clone(), Arc::new(WebhookClients::open(config, clock)?)),
             about,
             level: self.level.clone(),
+            local_media,
             followers: Default::default(),
             directory: self.http_server.directory.clone(),
             count_connections: Default::default(),
@@ -518,17 +508,14 @@ fn journal_options(config: &Config) -> JournalOptions {
 }
 
 /// Recovers the journal on a blocking thread, because recovery reads every entry that has not yet been moved to segment
-/// files.
-async fn open_journal(config: &Config, written: Arc<Written>) -> Result<Journal, StartError> {
+/// files. The outer error means that the recovery panicked.
+async fn recover_journal(config: &Config, written: Arc<Written>) -> Result<logstore::Result<Journal>, StartError> {
     let (root, options) = (config.data_dir.clone(), journal_options(config));
     let opening = tokio::task::spawn_blocking(move || {
         let disk = logstore::io::counted(logstore::io::real(&root), written);
         Journal::open(disk, options, Box::new(stop_process))
     });
-    let opened = opening
-        .await
-        .map_err(|panic| StartError::new(format!("opening the journal failed: {panic}"), "report this as a bug"))?;
-    opened.map_err(|error| error::from_logstore(error, &config.data_dir))
+    opening.await.map_err(|panic| StartError::new(format!("opening the journal failed: {panic}"), "report this as a bug"))
 }
 
 /// Exits the process after a failed disk write or sync. The kernel may have dropped the unwritten data, so a successful

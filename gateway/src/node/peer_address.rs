@@ -1,28 +1,49 @@
 //! Compares the address on which a node listens for its peers with the address that the peers use to connect to it.
 //!
-//! Invariant: if the two addresses differ, the node reports it but keeps running, because a proxy may forward from one
-//! to the other.
+//! Invariant: if the two addresses differ, the node keeps running. From format level 5 on it tells its peers the new
+//! address. Otherwise it only reports the difference, because a proxy may forward from one address to the other.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use sequencer::Level;
 use tokio::net::TcpStream;
 
+use super::bootstrap::own_address;
 use super::cluster_file::ClusterFile;
 use super::data_dir::known_identity;
+use super::membership::CachedPeers;
 use crate::config::Config;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Describes how the configuration contradicts the data directory's list of nodes, if it does.
+/// Describes how the configuration contradicts the data directory's list of nodes, if it does and the node
+/// cannot resolve that by announcing a new address.
 pub fn peer_address_mismatch(config: &Config) -> Option<String> {
-    describe_mismatch(config, &recorded_address(config)?)
+    let recorded = recorded_address(config).filter(|recorded| recorded.has_peers)?;
+    describe_mismatch(config, &recorded.address).filter(|_| new_address(config).is_none())
+}
+
+/// The address that this node must announce to its peers, if its configuration contradicts the recorded one.
+pub(super) fn new_address(config: &Config) -> Option<String> {
+    let recorded = recorded_address(config).filter(|recorded| recorded.level >= Level::FIFTH)?;
+    describe_mismatch(config, &recorded.address)?;
+    own_address(config).ok()
+}
+
+/// The address at which peers reach this cluster node from now on.
+pub(super) fn current_address(config: &Config) -> Option<String> {
+    new_address(config).or_else(|| Some(recorded_address(config)?.address))
 }
 
 /// Logs a problem if the address that other nodes use for this node does not match this node's configuration. The peer
 /// port must already be listening.
 pub(super) fn report(config: &Config) {
-    let (listen, Some(recorded)) = (config.cluster.listen, recorded_address(config)) else { return };
+    if let Some(address) = new_address(config) {
+        return tracing::info!(address, "this node has a new address, and announces it to its peers");
+    }
+    let Some(recorded) = recorded_address(config).filter(|recorded| recorded.has_peers) else { return };
+    let (listen, recorded) = (config.cluster.listen, recorded.address);
     if let Some(mismatch) = describe_mismatch(config, &recorded) {
         tracing::error!("{mismatch}");
     } else if !listener_accepts_address(listen, &recorded) {
@@ -36,11 +57,22 @@ pub(super) fn report(config: &Config) {
     }
 }
 
-/// This node's address in `cluster.toml`, if it has peers.
-fn recorded_address(config: &Config) -> Option<String> {
-    let file = ClusterFile::read(&config.data_dir).ok().flatten().filter(|file| file.nodes.len() > 1)?;
-    let node = known_identity(&config.data_dir).ok().flatten()?.node;
-    file.nodes.into_iter().find(|one| one.node == node).map(|one| one.address)
+/// What a cluster node's data directory says about its address.
+struct RecordedAddress {
+    address: String,
+    has_peers: bool,
+    level: Level,
+}
+
+/// Reads this node's address from `peers.toml` if it has ever changed, and otherwise from `cluster.toml`.
+fn recorded_address(config: &Config) -> Option<RecordedAddress> {
+    let file = ClusterFile::read(&config.data_dir).ok().flatten()?;
+    let identity = known_identity(&config.data_dir).ok().flatten()?;
+    let cached = CachedPeers::read(&config.data_dir, file.cluster).ok().flatten().map(|cached| cached.list);
+    let has_peers = cached.as_ref().map_or(file.nodes.len(), |list| list.nodes.len()) > 1;
+    let nodes = cached.filter(|list| list.moved.contains(&identity.node)).map_or(file.nodes, |list| list.nodes);
+    let address = nodes.into_iter().find(|one| one.node == identity.node)?.address;
+    Some(RecordedAddress { address, has_peers, level: identity.level })
 }
 
 fn describe_mismatch(config: &Config, recorded: &str) -> Option<String> {
@@ -53,7 +85,7 @@ fn describe_mismatch(config: &Config, recorded: &str) -> Option<String> {
         (!advertised.is_empty()).then(|| {
             format!(
                 "cluster.address is {advertised}, but the other nodes connect to this node at {recorded} \
-                     (cluster.toml); a node's address cannot change after it has joined"
+                     (cluster.toml); a node's address can change only from format level 5 on"
             )
         })
     }

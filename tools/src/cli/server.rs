@@ -40,6 +40,7 @@ uses 4 shards and smaller files. It listens only on loopback addresses, and stil
 
 On SIGTERM or SIGINT the node asks clients to reconnect, finishes requests in progress and exits with code 0.
 A second signal stops it immediately. On SIGHUP it reloads its certificates, its keys and log.level.
+A node that is removed from its cluster deletes its replicas and exits with code 0.
 
 Exit codes: 1 the node cannot start (the message gives the cause and the fix), 70 a write or fsync failed
 while running.")]
@@ -129,7 +130,15 @@ async fn serve(config: Config, around_damage: bool, hangups: Hangups) -> Result<
     tokio::spawn(hangups.serve(node.reloader()));
     let describe = if around_damage { read_only_start_message } else { start_message };
     eprintln!("{}", describe(&node, &config));
-    signals.next().await;
+    let is_removed = tokio::select! {
+        () = signals.next() => false,
+        () = node.until_removed() => true,
+    };
+    if is_removed {
+        node.leave().await?;
+        tracing::info!("stopped: this node has been removed from the cluster, and has deleted its replicas");
+        return Ok(());
+    }
     tracing::info!("draining: refusing new connections and finishing requests in progress");
     tokio::select! {
         () = node.drain() => tracing::info!("stopped"),
@@ -231,7 +240,7 @@ fn gateway_start_message(gateway: &GatewayNode, config: &Config, cores: &str) ->
         format!("skein {} is ready, as a standalone gateway", env!("CARGO_PKG_VERSION")),
         format!("  clients     {server} ({tls})"),
         describe_http_listeners(config, gateway.http_addr(), gateway.admin_addr()),
-        format!("  cores       {cores}: this gateway uses one core node at a time and fails over to the next"),
+        format!("  cores       {cores}: this gateway learns the others from them, uses one at a time and fails over"),
         "  data        none: this process is stateless and can be killed and restarted at any time".into(),
         format!("  next        skein --server {server} health"),
     ]

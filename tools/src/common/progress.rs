@@ -25,6 +25,16 @@ impl Progress {
     pub fn add(&self, steps: u64) {
         self.bar.inc(steps);
     }
+
+    /// Moves the bar to this many steps from its start.
+    pub fn set(&self, steps: u64) {
+        self.bar.set_position(steps);
+    }
+
+    /// Names the stage that the operation has reached: beside the bar, or as a line on stderr if there is no bar.
+    pub fn announce(&self, stage: String) {
+        if self.bar.is_hidden() { eprintln!("skein: {stage}") } else { self.bar.set_message(stage) }
+    }
 }
 
 impl Drop for Progress {

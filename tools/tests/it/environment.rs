@@ -166,8 +166,8 @@ fn a_command_fails_if_it_cannot_write_results_but_not_on_stderr_errors_or_a_clos
 }
 
 #[test]
-fn a_changed_cluster_listen_address_is_reported_by_config_check_and_at_startup() {
-    let (cluster, [moved]) = (ThreeNodes::create(1), free_addresses());
+fn below_level_5_a_changed_cluster_listen_address_is_reported_by_config_check_and_at_startup() {
+    let (cluster, [moved]) = (ThreeNodes::create_at_level(1, sequencer::Level::FOURTH), free_addresses());
     let command = |verb: &[&str]| {
         let mut command = cluster.env.skein(verb);
         command.args(["--dev", "--listen", cluster.clients(1), "--http", cluster.http(1)]);

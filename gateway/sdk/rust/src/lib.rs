@@ -90,7 +90,7 @@ pub use connection::{Connection, Greeting, Options, Push, Pushes, Reply, Welcome
 pub use error::{Error, Refusal, TlsProblem};
 pub use request::{
     BegunErasure, Bot, BotKey, BotWebhook, CompactPlan, ConversationPage, Erasure, GatewayReport, Group, GroupInfo,
-    GroupLink, GroupPending, GroupPin, Member, MemberPage, NodeLevels, NodeReport, PendingNode, Probe, Profile,
+    GroupLink, GroupPending, GroupPin, Member, MemberPage, NodeAction, NodeChange, NodeLevels, NodeMedia, NodeReport, PendingNode, Probe, Profile,
     Reactor, SealedShard, SendReply, Shard, SweptShard, TransferredLead, Upgrade, Webhook, WokenDevice, avatar_media,
 };
 #[cfg(feature = "admin")]

@@ -19,6 +19,7 @@ use prost::Message;
 use sequencer::{ClusterNode, Shard};
 
 use super::account::device;
+use super::admin::{media_heir, membership};
 use super::member::receipt;
 use super::{Answer, presence};
 use crate::backend::Caller;
@@ -56,12 +57,13 @@ async fn handle_peer_request(core: Weak<LocalCore>, mut question: Bytes) -> Resu
         Some(Operation::Receipts) => receipt::handle_forwarded_receipts(&core, question),
         Some(Operation::ListDevices) => device::list_devices_for_peer(&core, question),
         Some(Operation::CloseDevices) => device::close_devices_for_peer(&core, question),
+        Some(Operation::RemoveNode) => media_heir::stored_media_for_peer(&core, question).await,
         _ => return Err("unknown request from a node that runs a newer version".into()),
     };
     answer.map(BytesMut::freeze).map_err(|fault| fault.message)
 }
 
-async fn request_from_node<T: Message + Default>(
+pub(super) async fn request_from_node<T: Message + Default>(
     core: &LocalCore,
     node: NodeId,
     operation: Operation,
@@ -115,6 +117,9 @@ pub(super) async fn collect_node_reports(core: &LocalCore) -> Vec<proto::NodeRep
     let mut nodes = join_all(others.map(|other| fetch_node_report(core, other))).await;
     nodes.push(here);
     nodes.sort_by_key(|node| node.node);
+    if let Some(map) = core.sequencer().cluster_map() {
+        nodes.iter_mut().for_each(|one| one.membership = membership::describe_node(core, &map, NodeId(one.node)));
+    }
     nodes
 }
 
@@ -167,15 +172,21 @@ pub(super) async fn transfer(core: &LocalCore, _: Caller, body: Bytes) -> Answer
     Ok(encode(&proto::TransferredLeads { leads }))
 }
 
-/// The reachable nodes other than `from`.
+/// The reachable nodes other than `from` that vote and are in service.
 async fn leadership_candidates(core: &LocalCore, from: NodeId) -> Vec<NodeId> {
-    let others = core.sequencer().nodes().into_iter().filter(|other| other.node != from);
+    let others = core.sequencer().nodes().into_iter().filter(|other| other.node != from && can_lead(core, other.node));
     let answers = others.map(async |other| {
         let node = other.node;
         let is_there = node == core.about().node() || fetch_node_report(core, other).await.unreachable.is_empty();
         is_there.then_some(node)
     });
     join_all(answers).await.into_iter().flatten().collect()
+}
+
+/// Whether the cluster map lets a node lead shards.
+fn can_lead(core: &LocalCore, node: NodeId) -> bool {
+    let Some(map) = core.sequencer().cluster_map() else { return true };
+    map.is_voter(node) && map.node(node).is_some_and(|record| !record.state.is_out_of_service())
 }
 
 /// Plans the leadership transfers for a request, assigning the shards round-robin to the candidate nodes in `heirs`.
@@ -189,6 +200,10 @@ fn plan_transfers(
     let known = |node: u64| node == 0 || nodes.contains(&NodeId(node));
     if !known(request.from) || !known(request.to) {
         return Err(RequestError::new(Code::BadField, "this cluster has no such node"));
+    }
+    if request.to != 0 && !can_lead(core, NodeId(request.to)) {
+        let what = format!("node {} cannot lead shards, because it is drained or does not vote", request.to);
+        return Err(RequestError::new(Code::BadField, what));
     }
     let shards: Vec<Arc<Shard>> = match request.from {
         0 => request.shards.iter().map(|number| shard_by_number(core, *number)).collect::<Result<_, RequestError>>()?,

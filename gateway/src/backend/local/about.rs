@@ -45,7 +45,8 @@ impl NodeMetadata {
     }
 }
 
-fn metadata_key(node: NodeId) -> String {
+/// The name of the cluster metadata item that holds a node's [`NodeMetadata`].
+pub(crate) fn metadata_key(node: NodeId) -> String {
     format!("node/{node}")
 }
 

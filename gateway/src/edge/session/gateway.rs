@@ -124,9 +124,15 @@ impl Gateway {
     /// flight. Administrators are still served, so that they can follow or cancel the drain.
     pub(crate) async fn send_users_away(&self, limit: Duration) {
         self.is_drained.store(true, Ordering::SeqCst);
+        let users = self.user_connections();
+        self.ask_to_reconnect(|| users.clone(), "this node is drained", tokio::time::Instant::now() + limit).await;
+    }
+
+    /// The connections of users, including those that have not signed in yet.
+    pub(crate) fn user_connections(&self) -> Vec<Arc<Connection>> {
         let mut users = self.registry.all();
         users.retain(|connection| connection.identity().is_none_or(|who| who.user != UserId(0)));
-        self.ask_to_reconnect(|| users.clone(), "this node is drained", tokio::time::Instant::now() + limit).await;
+        users
     }
 
     /// Undoes [`Gateway::send_users_away`].

@@ -1,5 +1,104 @@
-//! A node's part in the membership changes of a running cluster.
+//! A node's part in the membership changes of a running cluster. The cluster decides them ([`sequencer::cluster`]).
+//!
+//! | File | Contents |
+//! |---|---|
+//! | `convert` | a standalone node becomes a cluster of one |
+//! | `opening` | a member opens its shards |
+//! | `peers_file` | the cached list of peers |
+//! | `rejoin` | a member that has lost its journal gets new replicas |
+//! | `service` | a drained node sends its clients away; metadata follows the members |
+//! | `removal` | a removed node deletes its replicas |
 
 mod convert;
+mod opening;
+mod peers_file;
+mod rejoin;
+mod removal;
+mod service;
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use sequencer::Admission;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 pub use convert::convert_to_cluster;
+pub(super) use peers_file::CachedPeers;
+pub use removal::is_removed_directory;
+pub(super) use removal::refuse_removed_directory;
+pub(super) use service::follow_cluster_map;
+
+use super::cluster_file::{ClusterFile, NODES_MAX};
+use super::data_dir::{io, write_synced};
+use super::error::StartError;
+
+/// The directories that hold a node's replicas.
+const REPLICA_DIRS: [&str; 3] = ["journal", "segments", "store"];
+/// Maximum size of the files of this module. The largest lists a few thousand node ids.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// What a cluster node needs in order to open its shards.
+pub(super) struct Member {
+    pub(super) file: ClusterFile,
+    /// The generation of the replicas to create, if this process has just been admitted. It is never read from a file,
+    /// because a replica id must name only one log.
+    pub(super) joined: Option<u32>,
+}
+
+impl Member {
+    /// A node that already has its replicas, or is a founder of its cluster.
+    pub(super) fn of(file: ClusterFile) -> Member {
+        Member { file, joined: None }
+    }
+
+    /// Caches the peers that an admission names. The caller then writes `cluster.toml` and `node.toml`.
+    pub(super) fn admitted(dir: &Path, admission: &Admission) -> Result<Member, StartError> {
+        let cached = CachedPeers { list: admission.peers.clone(), has_joined: true };
+        cached.write(dir, admission.cluster).map_err(io("write", &dir.join(peers_file::PEERS_FILE)))?;
+        // During a replacement the cluster may have one node more than `cluster.toml` can list.
+        let mut nodes = cached.list.nodes;
+        nodes.sort_by_key(|one| one.node != admission.node);
+        nodes.truncate(NODES_MAX);
+        nodes.sort_by_key(|one| one.node);
+        let file = ClusterFile { cluster: admission.cluster, shards: admission.shards, nodes };
+        Ok(Member { file, joined: Some(admission.generation) })
+    }
+}
+
+/// Reads a TOML file. Returns `None` if it does not exist.
+fn read_toml<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, StartError> {
+    let text = match skein_input::read_file(path, FILE_BYTES_MAX) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        text => text.map_err(io("read", path))?,
+    };
+    let invalid = |error: toml::de::Error| {
+        StartError::new(format!("cannot parse {}: {}", path.display(), error.message()), "remove that file")
+    };
+    toml::from_str(&text).map(Some).map_err(invalid)
+}
+
+/// Writes a TOML file durably, with `comment` as its first line.
+fn write_toml(path: &Path, comment: &str, contents: &impl Serialize) -> std::io::Result<()> {
+    let body = toml::to_string(contents).map_err(std::io::Error::other)?;
+    write_synced(path, format!("# {comment}\n{body}").as_bytes())
+}
+
+/// A 128-bit number that is stored as 32 hexadecimal digits, because TOML integers have 64 bits.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, serde::Deserialize)]
+#[serde(try_from = "String", into = "String")]
+struct Hex(u128);
+
+impl TryFrom<String> for Hex {
+    type Error = std::num::ParseIntError;
+
+    fn try_from(text: String) -> Result<Hex, Self::Error> {
+        u128::from_str_radix(&text, 16).map(Hex)
+    }
+}
+
+impl From<Hex> for String {
+    fn from(number: Hex) -> String {
+        format!("{:032x}", number.0)
+    }
+}

@@ -1,6 +1,7 @@
-//! `skein cluster`: node certificates, bootstrap, status, leadership transfer and upgrades.
+//! `skein cluster`: node certificates, bootstrap, status, membership changes, leadership transfer and upgrades.
 
 mod ca;
+mod change;
 mod init;
 mod recover;
 mod status;
@@ -35,10 +36,45 @@ Examples:
 The cluster starts once all nodes have joined. With --keep-data it starts at once, and nodes join it later. See docs/operations/cluster.md for all steps, including
 certificates.")]
     Init(init::Args),
-    /// Show leaders, replica progress and problems
+    /// Show node states, leaders, replica progress and problems
     #[command(after_help = "Examples:\n  skein cluster status --data-dir ./skein-data\n  \
         skein cluster status --server 10.0.0.1:7400 --admin-key admin.pem -o json")]
     Status(status::Args),
+    /// Move a node's leaderships and clients to other nodes, for example before maintenance
+    #[command(after_help = "\
+Examples:
+  skein cluster drain 2 --wait --data-dir ./skein-data
+  skein cluster drain 2 --cancel --data-dir ./skein-data  # return node 2 to service
+
+A drained node keeps its data and its vote, and stays drained across restarts. The exit code is 3 if the change
+is refused. See docs/operations/membership.md.")]
+    Drain(change::DrainArgs),
+    /// Drain a node, and take it out of the cluster for good
+    #[command(after_help = "\
+Examples:
+  skein cluster remove 2 --dry-run --data-dir ./skein-data
+  skein cluster remove 2 --media-heir 1 --wait --data-dir ./skein-data
+
+The node deletes its replicas and exits, and its id is never used again. A node that is down can be removed if
+the others keep a quorum. The exit code is 3 if the change is refused. See docs/operations/membership.md.")]
+    Remove(change::RemoveArgs),
+    /// Remove a node once its replacement has caught up, or let it join again with a new disk
+    #[command(after_help = "\
+Examples:
+  skein cluster replace 2 --data-dir ./skein-data                  # then start the replacement with --join
+  skein cluster replace 2 --with 4 --wait --data-dir ./skein-data  # node 4 has joined already
+  skein cluster replace 2 --give-up-media --data-dir ./skein-data  # node 2 has lost its disk
+
+A replacement that has the certificate of the replaced node (without TLS: its address) keeps its id. The exit
+code is 3 if the change is refused. See docs/operations/membership.md.")]
+    Replace(change::ReplaceArgs),
+    /// End a node's drain, removal or replacement, and return it to service
+    #[command(after_help = "\
+Examples:
+  skein cluster cancel 2 --wait --data-dir ./skein-data
+
+A removal cannot be cancelled once the node is retiring. The exit code is then 3.")]
+    Cancel(change::NodeArgs),
     /// Transfer leadership of shards to another node and wait for it
     #[command(after_help = "\
 Examples:
@@ -77,6 +113,10 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
         Command::Init(args) => init::run(args, &mut printer),
         Command::Recover(args) => recover::run(args, &mut printer),
         Command::Status(args) => block_on(status::run(args, globals, &mut printer)),
+        Command::Drain(args) => block_on(change::run(args.drain(), globals, &mut printer)),
+        Command::Remove(args) => block_on(change::run(args.remove(), globals, &mut printer)),
+        Command::Replace(args) => block_on(change::run(args.replace(), globals, &mut printer)),
+        Command::Cancel(args) => block_on(change::run(args.cancel(), globals, &mut printer)),
         Command::Transfer(args) => block_on(transfer::run(args, globals, &mut printer)),
         Command::Upgrade(args) => block_on(upgrade::run(args, globals, &mut printer)),
     }

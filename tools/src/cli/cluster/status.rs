@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use clap::Args as ClapArgs;
-use gateway::client::{GatewayReport, NodeReport, Shard};
+use gateway::client::{GatewayReport, NodeChange, NodeReport, Shard};
 use serde::Serialize;
 
+use super::change::ChangeRow;
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::Failure;
 use crate::common::output::{Format, Globals, Printer, Row};
@@ -25,6 +26,10 @@ struct NodeRow {
     reachable: bool,
     #[serde(skip_serializing_if = "String::is_empty")]
     why: String,
+    /// The node's state in the cluster map. `None` for a standalone node, and below format level 5.
+    state: Option<String>,
+    /// Whether the cluster's plan makes the node a voter, and not only a learner.
+    voter: Option<bool>,
     zone: String,
     roles: Vec<String>,
     version: String,
@@ -61,7 +66,7 @@ impl Row for NodeRow {
         vec![
             self.node.to_string(),
             self.address.clone(),
-            if self.reachable { "answers".into() } else { format!("UNREACHABLE ({})", self.why) },
+            self.describe_state(),
             known(self.zone.clone()),
             known(self.roles.join(", ")),
             known(self.version.clone()),
@@ -75,6 +80,16 @@ impl Row for NodeRow {
 }
 
 impl NodeRow {
+    fn describe_state(&self) -> String {
+        let learner = if self.voter == Some(false) { " (does not vote)" } else { "" };
+        match (&self.state, self.reachable) {
+            (None, true) => "answers".into(),
+            (None, false) => format!("UNREACHABLE ({})", self.why),
+            (Some(state), true) => format!("{state}{learner}"),
+            (Some(state), false) => format!("{state}{learner}, UNREACHABLE ({})", self.why),
+        }
+    }
+
     fn describe_level(&self) -> String {
         let (Some(level), Some(directory), Some(known)) = (self.level, self.directory_level, self.known_level) else {
             return "?".into();
@@ -163,6 +178,8 @@ struct ClusterStatus {
     /// level only after it is committed.
     level: Option<u16>,
     nodes: Vec<NodeRow>,
+    /// The membership changes in progress.
+    changes: Vec<ChangeRow>,
     gateways: Vec<GatewayRow>,
     shards: Vec<ShardRow>,
 }
@@ -174,6 +191,7 @@ pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result
     let status = ClusterStatus {
         level: reports.iter().filter_map(|report| report.levels).map(|levels| levels.applied.0).max(),
         shards: shard_rows(&reports),
+        changes: change_rows(&reports),
         nodes: reports.into_iter().map(node_row).collect(),
         gateways: gateways.into_iter().map(gateway_row).collect(),
     };
@@ -183,6 +201,10 @@ pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result
     }
     printer.list(&status.nodes)?;
     printer.line("")?;
+    if !status.changes.is_empty() {
+        printer.list(&status.changes)?;
+        printer.line("")?;
+    }
     if !status.gateways.is_empty() {
         printer.list(&status.gateways)?;
         printer.line("")?;
@@ -197,6 +219,8 @@ fn node_row(report: NodeReport) -> NodeRow {
         address: report.address,
         reachable,
         why: report.unreachable.unwrap_or_default(),
+        voter: report.membership.as_ref().map(|change| change.voters.contains(&report.node)),
+        state: report.membership.map(|change| change.state),
         zone: report.zone,
         roles: report.roles,
         version: report.version,
@@ -208,6 +232,16 @@ fn node_row(report: NodeReport) -> NodeRow {
         disk_free_bytes: report.disk_free_bytes,
         clock_ahead_ms: reachable.then_some(report.clock_ahead_ms),
     }
+}
+
+/// The unfinished changes. While the shards change their members, every node is affected, so active nodes are listed
+/// only if no other node explains the change.
+fn change_rows(reports: &[NodeReport]) -> Vec<ChangeRow> {
+    let changes = reports.iter().filter_map(|report| report.membership.as_ref()).filter(|change| !change.is_finished);
+    let is_bystander = |change: &&NodeChange| change.state == "active" && change.shards_done < change.shards;
+    let (bystanders, subjects): (Vec<_>, Vec<_>) = changes.partition(is_bystander);
+    let listed = if subjects.is_empty() { bystanders } else { subjects };
+    listed.into_iter().map(ChangeRow::from).collect()
 }
 
 fn gateway_row(report: GatewayReport) -> GatewayRow {

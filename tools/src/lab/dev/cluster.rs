@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Args as ClapArgs;
 use gateway::config::Config;
-use gateway::node::DEMO_ACCOUNTS;
+use gateway::node::{DEMO_ACCOUNTS, is_removed_directory};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::control::ControlPort;
@@ -99,6 +99,8 @@ fn prepare_processes(args: &Args) -> anyhow::Result<(Vec<ClusterChild>, Vec<Gate
     if !args.plain {
         secure(&args.data_dir, &mut nodes, &mut gateways)?;
     }
+    nodes.retain(|node| !is_removed_directory(&node.data_dir));
+    anyhow::ensure!(!nodes.is_empty(), "all nodes in {} have been removed from their cluster", args.data_dir.display());
     Ok((nodes, gateways))
 }
 
@@ -111,7 +113,7 @@ fn suggested_commands(args: &Args, children: &[ClusterChild], gateways: &[Gatewa
         format!("  skein --server {server} send --to {peer} 'hello'"),
         format!("  skein --server {} history --with {peer}", children[children.len() - 1].listen),
         format!("  skein --server {server} health --data-dir {}", args.data_dir.display()),
-        format!("  skein dev kill node-{} --data-dir {}", children.len(), args.data_dir.display()),
+        format!("  skein dev kill node-{} --data-dir {}", children[children.len() - 1].node, args.data_dir.display()),
     ]
     .join("\n")
 }

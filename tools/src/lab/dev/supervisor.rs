@@ -5,6 +5,7 @@
 use std::net::SocketAddr;
 
 use anyhow::{Context, bail, ensure};
+use gateway::node::is_removed_directory;
 
 use super::control::Request;
 use super::table::Row;
@@ -137,9 +138,11 @@ impl Process {
             ProcessRole::Node(node) => (Some(node), node.listen, node.http),
             ProcessRole::Gateway(gateway) => (None, gateway.listen, gateway.http),
         };
-        let state = match &self.running {
+        let state = match self.running.as_ref().map(|_| get(http, "/readyz")) {
+            None if node.is_some_and(|node| is_removed_directory(&node.data_dir)) => "removed",
             None => "down",
-            Some(_) if get(http, "/readyz").is_ok_and(|answer| answer.status == 200) => "ready",
+            Some(Ok(answer)) if answer.status == 200 => "ready",
+            Some(Ok(answer)) if answer.is_drained() => "drained",
             Some(_) => "unready",
         };
         Row {

@@ -145,7 +145,8 @@ impl ChildNode {
             if let Some(status) = self.child.try_wait()? {
                 bail!("the server exited with {status}{}", last_log_line(&self.data_dir));
             }
-            if get(self.http, "/readyz").is_ok_and(|answer| answer.status == 200) {
+            // A drained node has started, but stays unready until an operator returns it to service.
+            if get(self.http, "/readyz").is_ok_and(|answer| answer.status == 200 || answer.is_drained()) {
                 return Ok(());
             }
             std::thread::sleep(POLL_INTERVAL);
@@ -218,6 +219,13 @@ pub fn get(http: SocketAddr, path: &str) -> anyhow::Result<HttpResponse> {
         .and_then(|status| status.parse().ok())
         .context("the node's HTTP response has no valid status code")?;
     Ok(HttpResponse { status, body: body.to_owned() })
+}
+
+impl HttpResponse {
+    /// Whether this answer of `/readyz` says that the node is drained.
+    pub fn is_drained(&self) -> bool {
+        serde_json::from_str::<serde_json::Value>(&self.body).is_ok_and(|report| report["state"] == "drained")
+    }
 }
 
 #[cfg(test)]

@@ -94,7 +94,11 @@ pub fn prepare_with(dir: &Path, wanted: ClusterSpec, finds: &PeerAddress<'_>) ->
         if ClusterFile::read(&data_dir)?.is_some_and(|other| other.cluster != plan.cluster) {
             bail!("{} belongs to a different cluster than the other nodes", data_dir.display());
         }
-        cluster_file_for_node(&plan, one.node, finds)?.found_at(&data_dir, one.node, level, true, &now)?;
+        let file = cluster_file_for_node(&plan, one.node, finds)?;
+        // A node that has replaced its replicas since has another key than node 1's file lists.
+        if !data_dir.join("node.toml").exists() {
+            file.found_at(&data_dir, one.node, level, true, &now)?;
+        }
         let (listen, http) = (ports.of_node(at, Listener::Clients)?, ports.of_node(at, Listener::Http)?);
         let peers = one.address.parse().with_context(|| format!("invalid node address {}", one.address))?;
         let mut child =

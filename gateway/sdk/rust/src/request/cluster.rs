@@ -9,7 +9,7 @@ use skein_protocol::operation::Operation;
 use skein_protocol::proto;
 
 use crate::convert::{shard_id, try_convert_all};
-use crate::{Connection, Error, Shard};
+use crate::{Connection, Error, NodeChange, Shard};
 
 /// A node's status report.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +36,8 @@ pub struct NodeReport {
     pub connections: u64,
     /// The node's storage format versions ("levels"), if it answered.
     pub levels: Option<NodeLevels>,
+    /// The node's place in the cluster. `None` for a standalone node, and below format level 5.
+    pub membership: Option<NodeChange>,
 }
 
 impl TryFrom<proto::NodeReport> for NodeReport {
@@ -59,6 +61,7 @@ impl TryFrom<proto::NodeReport> for NodeReport {
             clock_ahead_ms: report.clock_ahead_ms,
             shards: try_convert_all(report.shards)?,
             connections: report.connections,
+            membership: report.membership.map(NodeChange::from),
         })
     }
 }

@@ -15,6 +15,7 @@ mod import;
 mod log_format;
 mod media;
 mod member;
+mod membership;
 mod message;
 mod presence;
 mod profile;
@@ -24,6 +25,7 @@ mod webhook;
 
 pub use account::{BegunErasure, Erasure, PendingNode};
 pub use bot::{Bot, BotKey, BotWebhook};
+pub use membership::{NodeAction, NodeChange, NodeMedia};
 pub use cluster::{GatewayReport, NodeLevels, NodeReport, TransferredLead, Upgrade};
 pub use conversation::{ConversationPage, SweptShard};
 #[cfg(feature = "admin")]

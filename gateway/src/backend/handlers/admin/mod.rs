@@ -3,6 +3,8 @@
 //! signed-in user may run the probe.
 
 pub(crate) mod export;
+pub(crate) mod media_heir;
+pub(crate) mod membership;
 pub(crate) mod storage;
 pub(crate) mod upgrade;
 pub(crate) mod webhook;

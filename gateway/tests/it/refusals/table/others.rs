@@ -220,6 +220,11 @@ pub const TABLE: &[Refusals] = &[
     ("admin.look_at_cluster", &[]),
     ("admin.transfer_leads", &[("boss", r#"{"to": 99}"#, Code::BadField)]),
     ("admin.upgrade_cluster", &[("boss", r#"{"without": [99]}"#, Code::BadField)]),
+    ("admin.drain_node", &[("boss", r#"{"node": 1}"#, Code::NotAllowed)]),
+    ("admin.remove_node", &[("boss", r#"{"node": 1}"#, Code::NotAllowed)]),
+    ("admin.replace_node", &[("boss", r#"{"node": 1}"#, Code::NotAllowed)]),
+    ("admin.cancel_node_change", &[("boss", r#"{"node": 1}"#, Code::NotAllowed)]),
+    ("admin.get_node_change", &[("boss", r#"{"node": 1}"#, Code::NotAllowed)]),
     (
         "webhook.set",
         &[

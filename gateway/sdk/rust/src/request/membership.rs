@@ -1,0 +1,113 @@
+//! Cluster administration: draining, removing and replacing nodes.
+
+use skein_ids::NodeId;
+use skein_protocol::operation::Operation;
+use skein_protocol::proto;
+
+use crate::{Connection, Error};
+
+/// A change to a cluster's nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum NodeAction {
+    /// Moves the node's leaderships and clients to other nodes. The node keeps its replicas and its vote.
+    Drain,
+    /// Drains the node, and then takes it out of the cluster for good.
+    Remove(NodeMedia),
+    /// Removes the node once its replacement has caught up: the given node, or else the next one that joins.
+    Replace(Option<NodeId>, NodeMedia),
+    /// Ends the node's drain, removal or replacement.
+    Cancel,
+}
+
+/// What becomes of the media files that a removed node stores in its own directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum NodeMedia {
+    /// The change is refused if the node may have any files.
+    RequireNone,
+    /// The files have been copied to this node.
+    Heir(NodeId),
+    /// The files are lost.
+    GiveUp,
+}
+
+/// A node's state, and the progress of its latest change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NodeChange {
+    /// The node.
+    pub node: NodeId,
+    /// "joining", "active", "draining", "drained", "retiring" or "removed".
+    pub state: String,
+    /// What the change is doing, as text for operators.
+    pub stage: String,
+    /// Whether no change of this node is in progress.
+    pub is_finished: bool,
+    /// The number of shards whose members match the cluster's current plan.
+    pub shards_done: u32,
+    /// The number of shards, including the one that stores the cluster map.
+    pub shards: u32,
+    /// The nodes that vote under the current plan.
+    pub voters: Vec<NodeId>,
+    /// Rises whenever the node joins with an empty disk.
+    pub generation: u32,
+    /// Of two reports, the one with the higher version is newer.
+    pub map_version: u64,
+}
+
+impl From<proto::NodeChange> for NodeChange {
+    fn from(change: proto::NodeChange) -> NodeChange {
+        NodeChange {
+            node: NodeId(change.node),
+            state: change.state,
+            stage: change.stage,
+            is_finished: change.finished,
+            shards_done: change.shards_done,
+            shards: change.shards,
+            voters: change.voters.into_iter().map(NodeId).collect(),
+            generation: change.generation,
+            map_version: change.map_version,
+        }
+    }
+}
+
+impl NodeMedia {
+    /// The request fields `media_heir` and `give_up_media`.
+    fn fields(self) -> (u64, bool) {
+        match self {
+            NodeMedia::RequireNone => (0, false),
+            NodeMedia::Heir(heir) => (heir.0, false),
+            NodeMedia::GiveUp => (0, true),
+        }
+    }
+}
+
+impl Connection {
+    /// Starts a change of a node, without waiting for its end. With `dry_run`, only checks that it would be accepted.
+    pub async fn change_node(&self, node: NodeId, action: NodeAction, dry_run: bool) -> Result<NodeChange, Error> {
+        let node = node.0;
+        let change: proto::NodeChange = match action {
+            NodeAction::Drain => self.call(Operation::DrainNode, &proto::DrainNode { node, dry_run }).await?,
+            NodeAction::Remove(media) => {
+                let (media_heir, give_up_media) = media.fields();
+                self.call(Operation::RemoveNode, &proto::RemoveNode { node, dry_run, media_heir, give_up_media }).await?
+            }
+            NodeAction::Replace(with, media) => {
+                let ((media_heir, give_up_media), replacement) = (media.fields(), with.map_or(0, |with| with.0));
+                let body = proto::ReplaceNode { node, dry_run, media_heir, give_up_media, replacement };
+                self.call(Operation::ReplaceNode, &body).await?
+            }
+            NodeAction::Cancel => {
+                self.call(Operation::CancelNodeChange, &proto::CancelNodeChange { node, dry_run }).await?
+            }
+        };
+        Ok(change.into())
+    }
+
+    /// Returns a node's state, and the progress of its latest change.
+    pub async fn node_change(&self, node: NodeId) -> Result<NodeChange, Error> {
+        let body = proto::GetNodeChange { node: node.0 };
+        self.call::<proto::NodeChange>(Operation::GetNodeChange, &body).await.map(NodeChange::from)
+    }
+}

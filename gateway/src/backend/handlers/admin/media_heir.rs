@@ -1,0 +1,86 @@
+//! Decides what becomes of the media files of a node that is removed. Files in a local directory are not replicated, so
+//! the operator must copy them to an heir or give them up.
+//!
+//! An heir is checked against a sample of the files. That finds a forgotten or misplaced copy, but not every missing
+//! file.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use fanout::{Code, RequestError};
+use logstore::id::{MediaId, NodeId};
+use sequencer::cluster::MediaDisposition;
+
+use crate::backend::handlers::Answer;
+use crate::backend::handlers::cluster::request_from_node;
+use crate::backend::local::LocalCore;
+use crate::media::run_blocking;
+use crate::wire::body::{encode, parse};
+use crate::wire::operation::Operation;
+use crate::wire::proto::StoredMedia;
+
+/// Timeout for a node's answer, which takes a few hundred file system calls.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Turns the operator's choice into the disposition of `node`'s files. Refuses an heir that lacks some of them.
+pub(super) async fn disposition(
+    core: &LocalCore,
+    node: NodeId,
+    heir: Option<NodeId>,
+    give_up: bool,
+) -> Result<MediaDisposition, RequestError> {
+    match (heir, give_up) {
+        (Some(_), true) => Err(RequestError::new(Code::BadField, "media files cannot both have an heir and be given up")),
+        (Some(heir), false) => require_copies(core, node, heir).await.map(|()| MediaDisposition::Heir(heir)),
+        (None, true) => Ok(MediaDisposition::GivenUp),
+        // All nodes use the same kind of store, so a node that does not answer has no directory either.
+        (None, false) if core.local_media.is_none() => Ok(MediaDisposition::NoFiles),
+        (None, false) => match stored_on(core, node, Vec::new()).await {
+            Some(sample) if sample.is_empty() => Ok(MediaDisposition::NoFiles),
+            _ => Ok(MediaDisposition::Undecided),
+        },
+    }
+}
+
+/// Fails if `heir` lacks any file in a sample of `node`'s files. A node that does not answer cannot be sampled.
+async fn require_copies(core: &LocalCore, node: NodeId, heir: NodeId) -> Result<(), RequestError> {
+    let Some(sample) = stored_on(core, node, Vec::new()).await.filter(|sample| !sample.is_empty()) else { return Ok(()) };
+    // The cluster refuses an heir that does not answer.
+    let Some(copied) = stored_on(core, heir, sample.clone()).await else { return Ok(()) };
+    let Some(missing) = sample.iter().find(|media| !copied.contains(media)) else { return Ok(()) };
+    let what = format!(
+        "node {heir} lacks media files of node {node}, such as {missing:016x}: copy the contents of that node's \
+         media/kept/ directory to it first"
+    );
+    Err(RequestError::new(Code::NotAllowed, what))
+}
+
+/// Returns those of `media` that a node stores, or a sample of its files if `media` is empty. `None` if it does not
+/// answer.
+async fn stored_on(core: &LocalCore, node: NodeId, media: Vec<u64>) -> Option<Vec<u64>> {
+    if node == core.about().node() {
+        return stored_here(core, media).await.ok();
+    }
+    let question = StoredMedia { media };
+    let answer = request_from_node::<StoredMedia>(core, node, Operation::RemoveNode, &question);
+    Some(tokio::time::timeout(ANSWER_TIMEOUT, answer).await.ok()?.ok()?.media)
+}
+
+/// Answers another node's question about this node's files.
+pub(crate) async fn stored_media_for_peer(core: &LocalCore, question: Bytes) -> Answer {
+    let media = stored_here(core, parse::<StoredMedia>(question)?.media).await;
+    let failed = |error: std::io::Error| RequestError::new(Code::Internal, format!("cannot read the media files: {error}"));
+    Ok(encode(&StoredMedia { media: media.map_err(failed)? }))
+}
+
+async fn stored_here(core: &LocalCore, mut media: Vec<u64>) -> std::io::Result<Vec<u64>> {
+    let Some(directory) = core.local_media.as_ref().map(|store| store.directory.clone()) else { return Ok(Vec::new()) };
+    run_blocking(move || {
+        if media.is_empty() {
+            return Ok(directory.sample()?.into_iter().map(|media| media.0).collect());
+        }
+        media.retain(|media| directory.find(MediaId(*media)).is_ok_and(|file| file.is_some()));
+        Ok(media)
+    })
+    .await
+}

@@ -1,0 +1,118 @@
+//! Drains, removals and replacements of nodes. The cluster decides and carries them out ([`sequencer::cluster`]); these
+//! handlers only start them and report their progress.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use fanout::{Code, RequestError};
+use futures::FutureExt;
+use logstore::id::NodeId;
+use sequencer::cluster::{Change, ChangeProgress, ChangeRefused, ChangeStage, ClusterMap};
+use sequencer::{Level, Sequencer};
+
+use super::media_heir;
+use crate::backend::Caller;
+use crate::backend::handlers::Answer;
+use crate::backend::local::LocalCore;
+use crate::wire::body::{encode, parse};
+use crate::wire::proto;
+
+/// Retry delay while the cluster map has no leader: about the time of an election.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The state of a node that is no longer in the cluster map.
+const REMOVED: &str = "removed";
+
+pub(crate) async fn drain(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
+    let proto::DrainNode { node, dry_run } = parse(body)?;
+    start(core, Change::Drain { node: NodeId(node) }, dry_run).await
+}
+
+pub(crate) async fn remove(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
+    let proto::RemoveNode { node, dry_run, media_heir, give_up_media } = parse(body)?;
+    let node = NodeId(node);
+    let media = media_heir::disposition(core, node, optional_node(media_heir), give_up_media).await?;
+    start(core, Change::Remove { node, media }, dry_run).await
+}
+
+pub(crate) async fn replace(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
+    let proto::ReplaceNode { node, dry_run, media_heir, give_up_media, replacement } = parse(body)?;
+    let node = NodeId(node);
+    let media = media_heir::disposition(core, node, optional_node(media_heir), give_up_media).await?;
+    start(core, Change::Replace { node, with: optional_node(replacement), media }, dry_run).await
+}
+
+pub(crate) async fn cancel(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
+    let proto::CancelNodeChange { node, dry_run } = parse(body)?;
+    start(core, Change::Cancel { node: NodeId(node) }, dry_run).await
+}
+
+pub(crate) async fn progress(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
+    let node = NodeId(parse::<proto::GetNodeChange>(body)?.node);
+    let map = core.sequencer().cluster_map().ok_or_else(|| refusal(why_no_map(core.sequencer())))?;
+    let report = describe_node(core, &map, node).ok_or_else(|| refusal(ChangeRefused::UnknownNode(node)))?;
+    Ok(encode(&report))
+}
+
+/// Describes a node as this node's copy of the map has it. `None` if the map does not know the node.
+pub(in crate::backend::handlers) fn describe_node(
+    core: &LocalCore,
+    map: &ClusterMap,
+    node: NodeId,
+) -> Option<proto::NodeChange> {
+    let mut progress = map.progress(node)?;
+    // A removed node gets no more entries of the map, and learns of its removal from its peers.
+    if node == core.about().node() && core.sequencer().until_removed().now_or_never().is_some() {
+        (progress.stage, progress.shards_done) = (ChangeStage::Removed, progress.shards);
+    }
+    Some(encode_progress(&progress, Some(map)))
+}
+
+async fn start(core: &LocalCore, change: Change, dry_run: bool) -> Answer {
+    let progress = core.sequencer().change_cluster(change, dry_run).await.map_err(refusal)?;
+    if !dry_run {
+        tracing::info!("an administrator has started {change}");
+    }
+    Ok(encode(&encode_progress(&progress, core.sequencer().cluster_map().as_deref())))
+}
+
+fn encode_progress(progress: &ChangeProgress, map: Option<&ClusterMap>) -> proto::NodeChange {
+    let record = map.and_then(|map| map.node(progress.node)).filter(|_| progress.stage != ChangeStage::Removed);
+    proto::NodeChange {
+        node: progress.node.0,
+        state: record.map_or(REMOVED, |record| record.state.name()).into(),
+        stage: progress.stage.to_string(),
+        finished: progress.is_done(),
+        shards_done: progress.shards_done,
+        shards: progress.shards,
+        voters: progress.voters.iter().map(|node| node.0).collect(),
+        generation: record.map_or(0, |record| record.generation),
+        map_version: progress.map_version,
+    }
+}
+
+fn why_no_map(sequencer: &Sequencer) -> ChangeRefused {
+    match () {
+        () if sequencer.nodes().is_empty() => ChangeRefused::NotACluster,
+        () if sequencer.level() < Level::FIFTH => ChangeRefused::NeedsUpgrade,
+        () => ChangeRefused::Unavailable,
+    }
+}
+
+fn refusal(why: ChangeRefused) -> RequestError {
+    match why {
+        ChangeRefused::Unavailable => RequestError::later(Code::Unavailable, why.to_string(), RETRY_AFTER),
+        ChangeRefused::UnknownNode(_) => RequestError::new(Code::BadField, why.to_string()),
+        ChangeRefused::MediaUndecided(node) => RequestError::new(
+            Code::NotAllowed,
+            format!(
+                "node {node} stores media files, or does not answer and may store some: copy them to another node and \
+                 name it with --media-heir, or accept their loss with --give-up-media"
+            ),
+        ),
+        _ => RequestError::new(Code::NotAllowed, why.to_string()),
+    }
+}
+
+fn optional_node(number: u64) -> Option<NodeId> {
+    (number != 0).then_some(NodeId(number))
+}

@@ -1,0 +1,66 @@
+//! Asks the nodes of a cluster to admit this node, until one of them answers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sequencer::{JoinError, JoinRequest, Joined, PeerTls, request_join};
+use tokio::time::{Instant, sleep};
+
+use super::error::StartError;
+use crate::edge::http::Readiness;
+
+/// Interval between join requests. It bounds how long the nodes that joined a new cluster earlier keep waiting after
+/// the last node has joined.
+pub(super) const JOIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A join request, and the nodes to send it to.
+pub(super) struct JoinClient {
+    pub(super) addresses: Vec<String>,
+    pub(super) request: JoinRequest,
+    /// The key under which this node is a member already, if it asks for new replicas.
+    pub(super) former_key: Option<u128>,
+    pub(super) tls: Option<PeerTls>,
+    /// Receives the reason why the node is still waiting.
+    pub(super) readiness: Arc<Readiness>,
+}
+
+impl JoinClient {
+    /// Repeats the request until a node admits or refuses this node, for at most `patience`.
+    pub(super) async fn until_answered(&self, patience: Duration) -> Result<Joined, StartError> {
+        let (began, mut last_reason) = (Instant::now(), String::new());
+        loop {
+            let why = match self.ask_each_node().await? {
+                Ok(joined) => return Ok(joined),
+                Err(why) => why,
+            };
+            if began.elapsed() > patience {
+                return Err(StartError::new(
+                    format!("no node of the cluster is reachable and ready to admit this node: {why}"),
+                    "remove that cause, or correct --join; then start this node again",
+                ));
+            }
+            if why != last_reason {
+                tracing::info!(%why, "the cluster has not admitted this node yet");
+                self.readiness.wait_for(format!("the cluster to admit this node: {why}"));
+                last_reason = why;
+            }
+            sleep(JOIN_RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Sends the request to each address. Returns the first admission, or the reason why each node gave none.
+    async fn ask_each_node(&self) -> Result<Result<Joined, String>, StartError> {
+        let mut reasons = Vec::new();
+        for address in &self.addresses {
+            match request_join(address, &self.request, self.former_key, self.tls.as_ref()).await {
+                Ok(joined) => return Ok(Ok(joined)),
+                Err(JoinError::Unreachable(why)) => reasons.push(format!("{address} ({why})")),
+                Err(JoinError::Refused(why)) => {
+                    let what = format!("{address} refused to admit this node: {why}");
+                    return Err(StartError::new(what, "nothing was changed"));
+                }
+            }
+        }
+        Ok(Err(reasons.join(", ")))
+    }
+}

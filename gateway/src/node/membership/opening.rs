@@ -1,0 +1,112 @@
+//! Opens the shards of a cluster node, and gets new replicas from its peers if its own are lost.
+
+use std::sync::Arc;
+
+use logstore::Journal;
+use logstore::io::{Part, Written};
+use sequencer::{MemberOptions, PeerList, Peering, Sequencer, SequencerOptions, Startup};
+
+use super::rejoin::Loss;
+use super::{CachedPeers, Member};
+use crate::config::Size;
+use crate::node::checks::{inconsistent_cluster_files_error, require_matching_segments};
+use crate::node::error::{self, StartError};
+use crate::node::port::Port;
+use crate::node::{PreparedNode, keys, peer_address, recover_journal, sequencer_options};
+
+/// Why a member's shards did not open.
+enum OpenError {
+    /// This node's replicas are unusable, but its peers may supply new ones.
+    Lost(Loss, StartError),
+    Other(StartError),
+}
+
+impl From<StartError> for OpenError {
+    fn from(error: StartError) -> OpenError {
+        OpenError::Other(error)
+    }
+}
+
+impl PreparedNode {
+    /// Opens the journal and the shards of a cluster node. `written` counts the bytes written to its data files.
+    pub(in crate::node) async fn open_member(
+        &mut self,
+        mut member: Member,
+        written: &Arc<Written>,
+    ) -> Result<(Journal, Arc<Sequencer>), StartError> {
+        if let Some(rejoined) = self.resume_rejoin(&member).await? {
+            member = rejoined;
+        }
+        let rejoined = match self.open_replicas(&member, written).await {
+            Ok(opened) => return Ok(opened),
+            Err(OpenError::Lost(loss, error)) => self.rejoin(&member, loss, error).await?,
+            Err(OpenError::Other(error)) => return Err(error),
+        };
+        let opened = self.open_replicas(&rejoined, written).await;
+        opened.map_err(|(OpenError::Lost(_, error) | OpenError::Other(error))| error)
+    }
+
+    async fn open_replicas(
+        &self,
+        member: &Member,
+        written: &Arc<Written>,
+    ) -> Result<(Journal, Arc<Sequencer>), OpenError> {
+        let (config, dir) = (&self.config, &self.config.data_dir);
+        let port = Port::bind(config.cluster.listen, "cluster.listen")?;
+        let peering = member.file.peering(&self.identity).map_err(|why| inconsistent_cluster_files_error(config, &why))?;
+        let peering = Peering { tls: self.certificates.peer_tls_config(), ..peering };
+        let cached = CachedPeers::read(dir, member.file.cluster)?;
+        // A node that joined a restored cluster has copied segments with the backup's history id, which it never learns.
+        if !cached.as_ref().is_some_and(|cached| cached.has_joined) {
+            require_matching_segments(config, &self.identity).await?;
+        }
+        let member_options = self.member_options(member, cached)?;
+        self.http_server.readiness.wait_for("the journal to be recovered");
+        let journal = recover_journal(config, written.clone()).await?.map_err(|failure| match failure {
+            logstore::Error::Rot { .. } => OpenError::Lost(Loss::Corrupt, error::from_logstore(failure, dir)),
+            _ => OpenError::Other(error::from_logstore(failure, dir)),
+        })?;
+        self.report_progress(member, member_options.startup.clone(), written.clone());
+        let options = SequencerOptions { shards: member.file.shards, ..sequencer_options(config, &self.identity) };
+        let listener = port.listen()?;
+        peer_address::report(config);
+        match Sequencer::open_member(options, peering, listener, journal.clone(), self.clock.clone(), member_options).await {
+            Ok(sequencer) => Ok((journal, sequencer)),
+            Err(failure @ (sequencer::Error::NoReplicas { .. } | sequencer::Error::ReplicaLost { .. })) => {
+                let _ = tokio::task::spawn_blocking(move || journal.close()).await;
+                Err(OpenError::Lost(Loss::Missing, error::from_sequencer(failure, dir)))
+            }
+            Err(failure) => Err(error::from_sequencer(failure, dir).into()),
+        }
+    }
+
+    fn member_options(&self, member: &Member, cached: Option<CachedPeers>) -> Result<MemberOptions, StartError> {
+        let (dir, cluster) = (self.config.data_dir.clone(), member.file.cluster);
+        let has_joined = cached.as_ref().is_some_and(|cached| cached.has_joined);
+        let mut options = MemberOptions::new(self.level.clone());
+        options.peers = cached.map(|cached| cached.list);
+        options.store_peers =
+            Box::new(move |list: &PeerList| CachedPeers { list: list.clone(), has_joined }.write(&dir, cluster));
+        options.joined = member.joined;
+        options.restored_from = self.identity.restored_from;
+        options.new_address = peer_address::new_address(&self.config);
+        options.common = keys::fingerprint(&self.config)?;
+        options.move_bytes_per_second = self.config.cluster.move_bytes_per_second.0;
+        Ok(options)
+    }
+
+    /// Makes the log and `/readyz` say what the shards wait for, and how much a joining node has copied.
+    fn report_progress(&self, member: &Member, startup: Startup, written: Arc<Written>) {
+        let (node, readiness) = (self.identity.node.0, &self.http_server.readiness);
+        if member.joined.is_none() {
+            tracing::info!(node, "waiting for a majority of the cluster's nodes");
+            return readiness.explain_by(move || startup.waiting_for());
+        }
+        tracing::info!(node, "admitted to the running cluster; copying the shards");
+        readiness.explain_by(move || {
+            let parts = Part::ALL.into_iter().filter(|part| *part != Part::JournalZeros);
+            let mebibytes = parts.map(|part| written.bytes(part)).sum::<u64>() >> 20;
+            Some(format!("{} (joining; {} written so far)", startup.waiting_for()?, Size(mebibytes << 20)))
+        });
+    }
+}

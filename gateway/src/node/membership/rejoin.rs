@@ -1,0 +1,152 @@
+//! A cluster node whose journal is corrupt or missing joins again under its own id, and copies the shards from its
+//! peers. It proves its identity with its key, and gets a new key and a new generation of replicas.
+//!
+//! ```text
+//! 1. rejoining.toml    the old and the new key, so that a retry gets the same answer
+//! 2. the admission     given only while the other nodes have a quorum
+//! 3. damaged/          the old journal/, segments/ and store/
+//! 4. peers.toml, cluster.toml, and last node.toml with the new key
+//! ```
+//!
+//! Invariants: no replica is touched before the admission. A rejoin that is interrupted before `node.toml` is written
+//! resumes at the next start.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::time::Duration;
+
+use logstore::io::{private, volume};
+use sequencer::{Admission, JoinRequest, Joined, Level};
+use serde::{Deserialize, Serialize};
+
+use super::{CachedPeers, Hex, Member, REPLICA_DIRS, read_toml, write_toml};
+use crate::node::bootstrap::{CLUSTER_UNREACHABLE_TIMEOUT, own_address, remove_if_exists};
+use crate::node::data_dir::{Identity, io, write_identity};
+use crate::node::error::StartError;
+use crate::node::join_request::JoinClient;
+use crate::node::{PreparedNode, keys, level, peer_address};
+
+const REJOINING_FILE: &str = "rejoining.toml";
+/// The directory that holds the old replicas until the new ones have caught up.
+pub(super) const DAMAGED_DIR: &str = "damaged";
+
+/// How a node's replicas became unusable.
+#[derive(Clone, Copy)]
+pub(super) enum Loss {
+    /// The journal is corrupt.
+    Corrupt,
+    /// The journal has no replicas.
+    Missing,
+}
+
+/// The contents of `rejoining.toml`.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Rejoining {
+    former_key: Hex,
+    key: Hex,
+}
+
+impl Loss {
+    /// How long to wait for the admission. With a corrupt journal the node gives up, because the operator may have to
+    /// repair it. Without a journal there is nothing else to do.
+    fn patience(self) -> Duration {
+        match self {
+            Loss::Corrupt => CLUSTER_UNREACHABLE_TIMEOUT,
+            Loss::Missing => Duration::MAX,
+        }
+    }
+}
+
+impl PreparedNode {
+    /// Gets new replicas in place of the lost ones. Fails with `cause` if no peer can supply them.
+    pub(super) async fn rejoin(&mut self, member: &Member, loss: Loss, cause: StartError) -> Result<Member, StartError> {
+        let can_rejoin = self.identity.level >= Level::FIFTH && !self.peer_addresses(member)?.is_empty();
+        let Some(former_key) = self.identity.key.filter(|_| can_rejoin) else { return Err(cause) };
+        tracing::error!("{}; asking the cluster for new replicas", cause.what);
+        let rejoining = Rejoining { former_key: Hex(former_key), key: Hex(rand::random()) };
+        let path = self.config.data_dir.join(REJOINING_FILE);
+        write_toml(&path, "Identifies this node while it asks for new replicas.", &rejoining).map_err(io("write", &path))?;
+        self.finish_rejoin(member, rejoining, loss).await.map_err(|failure| {
+            let what = format!("{}; the cluster has not supplied new replicas: {}", cause.what, failure.what);
+            StartError::new(what, cause.remedy)
+        })
+    }
+
+    /// Continues a rejoin that an earlier process began, if there is one.
+    pub(super) async fn resume_rejoin(&mut self, member: &Member) -> Result<Option<Member>, StartError> {
+        let path = self.config.data_dir.join(REJOINING_FILE);
+        match read_toml::<Rejoining>(&path)? {
+            Some(rejoining) if Some(rejoining.former_key.0) == self.identity.key => {
+                self.finish_rejoin(member, rejoining, Loss::Corrupt).await.map(Some)
+            }
+            Some(_) => remove_if_exists(&path).map(|()| None),
+            None => Ok(None),
+        }
+    }
+
+    async fn finish_rejoin(&mut self, member: &Member, rejoining: Rejoining, loss: Loss) -> Result<Member, StartError> {
+        let dir = self.config.data_dir.clone();
+        let admission = match self.request_readmission(member, rejoining, loss).await {
+            Ok(admission) => admission,
+            Err(error) => return remove_if_exists(&dir.join(REJOINING_FILE)).and(Err(error)),
+        };
+        set_replicas_aside(&dir)?;
+        let member = Member::admitted(&dir, &admission)?;
+        member.file.write(&dir)?;
+        let level = self.level.get().max(admission.level);
+        self.identity = Identity { key: Some(rejoining.key.0), level, ..self.identity.clone() };
+        write_identity(&dir, &self.identity)?;
+        self.level = level::directory_level_handle(&dir, &self.identity);
+        remove_if_exists(&dir.join(REJOINING_FILE))?;
+        Ok(member)
+    }
+
+    async fn request_readmission(&self, member: &Member, rejoining: Rejoining, loss: Loss) -> Result<Admission, StartError> {
+        let address = peer_address::current_address(&self.config).map_or_else(|| own_address(&self.config), Ok)?;
+        let client = JoinClient {
+            addresses: self.peer_addresses(member)?,
+            request: JoinRequest { key: rejoining.key.0, address, common: keys::fingerprint(&self.config)? },
+            former_key: Some(rejoining.former_key.0),
+            tls: self.certificates.peer_tls_config(),
+            readiness: self.http_server.readiness.clone(),
+        };
+        match client.until_answered(loss.patience()).await? {
+            Joined::Running(admission) if (admission.cluster, admission.node) == (member.file.cluster, self.identity.node) => {
+                Ok(admission)
+            }
+            _ => Err(StartError::new(
+                "a peer's address belongs to a node of another cluster",
+                "set --join to a running node of this cluster",
+            )),
+        }
+    }
+
+    /// The addresses of the other nodes that this node knows, and those given with `--join`.
+    fn peer_addresses(&self, member: &Member) -> Result<Vec<String>, StartError> {
+        let cached = CachedPeers::read(&self.config.data_dir, member.file.cluster)?;
+        let peers = cached.as_ref().map_or(&member.file.nodes, |cached| &cached.list.nodes);
+        let others = peers.iter().filter(|peer| peer.node != self.identity.node).map(|peer| peer.address.clone());
+        let mut addresses: Vec<String> = others.collect();
+        let given: Vec<_> = self.config.cluster.join.iter().filter(|one| !addresses.contains(one)).cloned().collect();
+        addresses.extend(given);
+        Ok(addresses)
+    }
+}
+
+/// Moves the replicas into [`DAMAGED_DIR`]. A directory that is a mount point cannot be moved, and is emptied instead.
+fn set_replicas_aside(dir: &Path) -> Result<(), StartError> {
+    let damaged = dir.join(DAMAGED_DIR);
+    private::create_dir_all(&damaged).map_err(io("create", &damaged))?;
+    for name in REPLICA_DIRS.into_iter().filter(|name| dir.join(name).exists()) {
+        let (from, to) = (dir.join(name), damaged.join(name));
+        volume::clear(&to).map_err(io("remove", &to))?;
+        match std::fs::rename(&from, &to) {
+            Err(error) if matches!(error.kind(), ErrorKind::ResourceBusy | ErrorKind::CrossesDevices) => {
+                volume::clear(&from).map_err(io("empty", &from))?;
+            }
+            moved => moved.map_err(io("move", &from))?,
+        }
+    }
+    tracing::warn!(path = %damaged.display(), "the old replicas are set aside until the new ones have caught up");
+    Ok(())
+}

@@ -1,0 +1,123 @@
+//! Keeps a running node in line with the cluster map: a drained node sends its clients and gateways away, and the
+//! cluster metadata lists the current members only.
+//!
+//! Invariant: a drained node turns standalone gateways away only while another core can take them.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use logstore::id::NodeId;
+use sequencer::Sequencer;
+use sequencer::cluster::{ClusterMap, NodeState};
+
+use super::rejoin::DAMAGED_DIR;
+use crate::backend::link::LinkServer;
+use crate::backend::local::{about, core_addresses};
+use crate::edge::http::Readiness;
+use crate::node::{Components, Node};
+
+/// Interval at which a node checks whether it is drained. The check reads only memory.
+const STATE_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval at which a node checks the cluster metadata, and retries a failed update.
+const UPKEEP_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Starts the tasks that follow the cluster map. They end with the node.
+pub(in crate::node) fn follow_cluster_map(node: &Node) {
+    let Some(key) = node.identity.key.filter(|_| !node.components.sequencer.is_read_only()) else { return };
+    let components = Arc::downgrade(&node.components);
+    let counted = components.clone();
+    node.components.sequencer.count_clients_with(move || counted.upgrade().map_or(0, |all| count_clients(&all)));
+    let (id, readiness, limit) = (node.identity.node, node.http_server.readiness.clone(), node.config.drain_timeout.0);
+    tokio::spawn(follow_own_state(components.clone(), id, readiness, limit));
+    tokio::spawn(run_upkeep(components, id, key, node.config.data_dir.join(DAMAGED_DIR)));
+}
+
+/// The users and standalone gateways that a drain has yet to move.
+fn count_clients(components: &Components) -> usize {
+    components.gateway.user_connections().len() + components.gateways.as_ref().map_or(0, LinkServer::count)
+}
+
+/// Takes the node out of service and back as the map says. Clients get up to `limit` to finish their requests.
+async fn follow_own_state(components: Weak<Components>, node: NodeId, readiness: Arc<Readiness>, limit: Duration) {
+    let mut was_drained = false;
+    while let Some(components) = components.upgrade() {
+        let map = components.sequencer.cluster_map();
+        let is_drained = map.as_deref().is_some_and(|map| is_out_of_service(map, node));
+        readiness.set_drained(is_drained);
+        if let Some((gateways, map)) = components.gateways.as_ref().zip(map) {
+            gateways.set_drained(is_drained && has_core_in_service(&components.sequencer, &map));
+        }
+        match (std::mem::replace(&mut was_drained, is_drained), is_drained) {
+            (false, true) => {
+                tracing::info!("this node is drained: asking its clients to reconnect elsewhere");
+                components.gateway.send_users_away(limit).await;
+            }
+            (true, false) => {
+                tracing::info!("this node is in service again");
+                components.gateway.accept_users();
+            }
+            _ => {}
+        }
+        drop(components);
+        tokio::time::sleep(STATE_POLL_INTERVAL).await;
+    }
+}
+
+fn is_out_of_service(map: &ClusterMap, node: NodeId) -> bool {
+    map.is_removed(node) || map.node(node).is_some_and(|record| record.state.is_out_of_service())
+}
+
+/// Whether another node that answers and is in service accepts standalone gateways.
+fn has_core_in_service(sequencer: &Sequencer, map: &ClusterMap) -> bool {
+    let cores = core_addresses::published(sequencer);
+    cores.into_iter().any(|(node, _)| !is_out_of_service(map, node) && sequencer.hears(node))
+}
+
+/// Publishes this node's address for gateways, forgets removed nodes, and deletes replicas that were set aside. `key`
+/// is the key of this node's data directory.
+async fn run_upkeep(components: Weak<Components>, node: NodeId, key: u128, damaged: PathBuf) {
+    let mut has_damaged_replicas = damaged.exists();
+    while let Some(components) = components.upgrade() {
+        if let Some(map) = components.sequencer.cluster_map()
+            && let Some(own) = map.node(node).filter(|own| own.key == key)
+        {
+            let listen = components.gateways.as_ref().and_then(LinkServer::address);
+            let address = listen.map(|listen| core_addresses::advertised(listen, &own.address));
+            set_metadata(&components.sequencer, &core_addresses::metadata_key(node), address.as_deref()).await;
+            forget_removed_nodes(&components.sequencer, &map).await;
+            if has_damaged_replicas && own.state != NodeState::Joining {
+                has_damaged_replicas = false;
+                delete_damaged_replicas(damaged.clone());
+            }
+        }
+        drop(components);
+        tokio::time::sleep(UPKEEP_INTERVAL).await;
+    }
+}
+
+/// Deletes the metadata that removed nodes had published. The leader of the shard that stores it does this.
+async fn forget_removed_nodes(sequencer: &Sequencer, map: &ClusterMap) {
+    if !sequencer.shards().first().is_some_and(|shard| shard.leads()) {
+        return;
+    }
+    for node in map.removed().iter().map(|removed| removed.node) {
+        set_metadata(sequencer, &about::metadata_key(node), None).await;
+        set_metadata(sequencer, &core_addresses::metadata_key(node), None).await;
+    }
+}
+
+/// Sets or deletes an item of cluster metadata, which costs nothing if it is unchanged.
+async fn set_metadata(sequencer: &Sequencer, name: &str, value: Option<&str>) {
+    if let Err(error) = sequencer.tell(name, value).await {
+        tracing::debug!(%error, name, "cannot update the cluster metadata yet");
+    }
+}
+
+/// Deletes the replicas that a rejoin set aside. They must not stay, because erasures do not reach them.
+fn delete_damaged_replicas(damaged: PathBuf) {
+    tokio::task::spawn_blocking(move || match logstore::io::volume::clear(&damaged) {
+        Ok(()) => tracing::info!("the new replicas have caught up, and the old ones are deleted"),
+        Err(error) => tracing::error!(%error, path = %damaged.display(), "cannot delete the old replicas"),
+    });
+}
