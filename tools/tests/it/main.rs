@@ -36,6 +36,7 @@ mod log;
 mod log_compaction;
 mod logs;
 mod lost_majority;
+mod membership;
 mod memory;
 mod minority;
 mod module_cycles;

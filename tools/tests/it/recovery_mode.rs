@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use crate::support::test_node::{TestNode, run_to_exit, snapshot};
 
 /// Corrupts one byte of `needle` in the journal, and returns the file's name.
-fn corrupt_journal(data: &Path, needle: &[u8]) -> String {
+pub fn corrupt_journal(data: &Path, needle: &[u8]) -> String {
     for entry in std::fs::read_dir(data.join("journal")).unwrap().map(Result::unwrap) {
         let mut bytes = std::fs::read(entry.path()).unwrap();
         if let Some(at) = bytes.windows(needle.len()).position(|window| window == needle) {

@@ -74,7 +74,7 @@ fn upgrade_cluster(name: &str, level: u16) {
 const FIXTURE_LAYOUTS: [&str; 2] = ["node", "cluster"];
 /// How many of the fixture's rounds of writes are in its backups and exports, which were taken before the last round.
 const WRITE_ROUNDS_IN_BACKUPS: u64 = 2;
-const WRITE_ROUNDS_TOTAL: u64 = 3;
+pub const WRITE_ROUNDS_TOTAL: u64 = 3;
 /// Operations whose results do not survive an export, because exports hold no sessions, push tokens, media or webhooks.
 const OPERATIONS_ON_UNEXPORTED_DATA: [&str; 4] = ["account.sessions", "device.list", "media.get", "bot.list"];
 
@@ -174,7 +174,7 @@ fn assert_exports(env: &TestNode, expected: &Path) {
 
 /// Repeats the fixture's recorded requests and compares the responses. Covers the first `rounds` rounds of writes, and
 /// leaves out the operations in `skipped`.
-fn assert_recorded_responses(env: &TestNode, fixture: &Path, rounds: u64, skipped: &[&str]) {
+pub fn assert_recorded_responses(env: &TestNode, fixture: &Path, rounds: u64, skipped: &[&str]) {
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
     let mut checks = json_lines(&std::fs::read_to_string(fixture.join("answers.jsonl")).unwrap());
     checks.retain(|check| check["round"].as_u64() <= Some(rounds));

@@ -1,5 +1,5 @@
-//! Runs the commands of `docs/tutorial.md` and `docs/backend-api.md`, each page in one shell, and checks the output
-//! that the page shows.
+//! Runs the commands of `docs/tutorial.md`, `docs/backend-api.md` and `docs/operations/membership.md`, each page in one
+//! shell, and checks the output that the page shows.
 //!
 //! Each `sh` block is a step, and a `text` block after it lists lines that the step must print, in that order. `...`
 //! matches any text, and the amount of whitespace is ignored. The commands run as written, with two exceptions: the
@@ -18,11 +18,11 @@ use crate::support::test_node::{TIMEOUT, unconfigured};
 
 const TUTORIAL_PAGE: &str = include_str!("../../../docs/tutorial.md");
 const BACKEND_API_PAGE: &str = include_str!("../../../docs/backend-api.md");
+const MEMBERSHIP_PAGE: &str = include_str!("../../../docs/operations/membership.md");
 /// Timeout for the whole tutorial script. It expires only if a command hangs.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(300);
-/// The ports that the tutorial's cluster uses, as offsets from its first port: four for each node, and two for the
-/// gateway.
-const PORT_OFFSETS: [u16; 14] = [0, 1, 2, 3, 10, 11, 12, 13, 20, 21, 22, 23, 100, 101];
+/// The number of consecutive ports that a page may use.
+const PORT_COUNT: u16 = 102;
 
 #[test]
 fn the_tutorial_runs_as_written() {
@@ -32,6 +32,12 @@ fn the_tutorial_runs_as_written() {
 #[test]
 fn the_backend_api_page_runs_as_written() {
     run_page(BACKEND_API_PAGE);
+}
+
+#[test]
+fn the_membership_page_runs_as_written() {
+    // The page names every address itself.
+    run_page(&format!("```sh\nunset SKEIN_SERVER SKEIN_LISTEN SKEIN_HTTP\n```\n{MEMBERSHIP_PAGE}"));
 }
 
 fn run_page(page: &str) {
@@ -85,6 +91,7 @@ fn remove_build_section(page: &str) -> String {
 fn replace_default_ports(page: &str, port: u16) -> String {
     page.replace(":7400", &format!(":{port}"))
         .replace(":7401", &format!(":{}", port + 1))
+        .replace("127.0.0.1:77", &format!("127.0.0.1:{}", port / 100))
         .replace("skein dev cluster ", &format!("skein dev cluster --base-port {port} "))
 }
 
@@ -128,7 +135,7 @@ fn free_base_port() -> u16 {
     let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
     // Concurrent test runs start their search at different ports.
     let first = 24_000 + (std::process::id() % 30) as u16 * 200;
-    (first..32_000).step_by(200).find(|base| PORT_OFFSETS.iter().all(|offset| is_free(base + offset))).unwrap()
+    (first..32_000).step_by(200).find(|base| (0..PORT_COUNT).all(|offset| is_free(base + offset))).unwrap()
 }
 
 fn wait_until(timeout: Duration, mut is_done: impl FnMut() -> bool) -> bool {

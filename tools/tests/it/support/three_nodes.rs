@@ -137,6 +137,15 @@ impl Server {
         assert!(Command::new("kill").args(["-HUP", &self.process.id().to_string()]).status().unwrap().success());
     }
 
+    /// Waits until the process ends by itself, and returns its exit code.
+    pub fn wait_for_exit(mut self) -> Option<i32> {
+        let deadline = std::time::Instant::now() + TIMEOUT;
+        // The log ends when the process does.
+        while self.lines.recv_timeout(deadline.saturating_duration_since(std::time::Instant::now())).is_ok() {}
+        assert!(std::time::Instant::now() < deadline, "the server does not exit");
+        self.process.wait().unwrap().code()
+    }
+
     /// Returns the next line of the log that contains `words`.
     pub fn wait_for_line(&self, words: &str) -> String {
         self.lines_until(words).pop().unwrap()

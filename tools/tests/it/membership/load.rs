@@ -1,0 +1,82 @@
+//! Steady traffic from one user to another, on connections that are never reopened and without retries.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use gateway::client::{Connection, Event, Greeting, Options, Outgoing, Session, SessionOptions};
+use logstore::id::ConversationId;
+
+use crate::support::test_node::{TIMEOUT, TestNode};
+
+/// The pause between messages. It leaves the CPU to the cluster.
+const SEND_INTERVAL: Duration = Duration::from_millis(25);
+/// The start of every text of the load, which is followed by the message's number.
+const TEXT_PREFIX: &str = "load ";
+
+/// Messages from alice to bob. Each must be acknowledged and delivered once, and no connection may close.
+pub struct Load {
+    stop: Arc<AtomicBool>,
+    thread: JoinHandle<usize>,
+}
+
+impl Load {
+    /// Starts sending through the server of `env`.
+    pub fn start(env: &TestNode) -> Load {
+        let (server, tokens) = (env.listen.clone(), ["alice", "bob"].map(|name| env.mint(name)));
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let stop = Arc::new(AtomicBool::new(false));
+        let stopping = stop.clone();
+        Load { stop, thread: std::thread::spawn(move || runtime.block_on(send_and_receive(&server, tokens, &stopping))) }
+    }
+
+    /// Stops sending, and returns the texts that were acknowledged.
+    pub fn finish(self) -> Vec<String> {
+        self.stop.store(true, Ordering::Relaxed);
+        let sent = self.thread.join().expect("the clients notice nothing");
+        assert!(sent > 0);
+        (0..sent).map(text).collect()
+    }
+}
+
+/// The texts of the load that one node has stored.
+pub fn stored_texts(env: &TestNode, server: &str) -> Vec<String> {
+    let mut command = env.skein(&["history", "--with", "bob", "-o", "json", "--server", server]);
+    command.env("SKEIN_TOKEN", env.mint("alice"));
+    let mut texts = crate::support::test_node::run_to_exit(command, b"").done().texts();
+    texts.retain(|text| text.starts_with(TEXT_PREFIX));
+    texts
+}
+
+fn text(number: usize) -> String {
+    format!("{TEXT_PREFIX}{number}")
+}
+
+async fn send_and_receive(server: &str, [alice, bob]: [String; 2], stop: &AtomicBool) -> usize {
+    let mut receiver = Session::start(server, SessionOptions::default(), Arc::new(bob)).await.unwrap();
+    let (sender, _pushes) = Connection::connect(server, Options::default()).await.unwrap();
+    let clock = sender.hello(Greeting { token: alice, ..Greeting::default() }).await.unwrap().clock;
+    let conversation = sender.open_direct_named("bob").await.unwrap().conversation;
+    let mut sent = 0;
+    while !stop.load(Ordering::Relaxed) {
+        let outcomes = sender.send(0, &[Outgoing::text(conversation, text(sent), clock)]).await;
+        outcomes.expect("the sender stays connected").remove(0).expect("no send fails");
+        assert_eq!(next_text(&mut receiver, conversation).await, text(sent));
+        sent += 1;
+        tokio::time::sleep(SEND_INTERVAL).await;
+    }
+    sent
+}
+
+async fn next_text(receiver: &mut Session, conversation: ConversationId) -> String {
+    loop {
+        match tokio::time::timeout(TIMEOUT, receiver.next()).await.expect("the message is delivered").unwrap() {
+            Event::Record(record) if record.conversation == conversation && record.content.starts_with(TEXT_PREFIX.as_bytes()) => {
+                return String::from_utf8(record.content.to_vec()).unwrap();
+            }
+            Event::Offline { error, .. } => panic!("the receiver's connection was closed: {error}"),
+            _ => {}
+        }
+    }
+}

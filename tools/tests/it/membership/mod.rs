@@ -1,0 +1,208 @@
+//! Membership changes of real processes, while clients send through a standalone gateway.
+
+mod cluster;
+mod load;
+
+use std::process::Command;
+
+use gateway::cluster_file::ClusterFile;
+
+use self::cluster::{Cluster, unused_addresses, wait_until};
+use self::load::{Load, stored_texts};
+use crate::recovery_mode::corrupt_journal;
+use crate::released_data::{WRITE_ROUNDS_TOTAL, assert_recorded_responses, unpack};
+use crate::support::test_node::{CommandOutput, TestNode, snapshot};
+use crate::support::three_nodes::get_json;
+
+#[test]
+fn clients_of_a_gateway_notice_nothing_while_all_original_nodes_are_replaced() {
+    let mut cluster = Cluster::start();
+    cluster.wait_for_members(&[1, 2, 3]);
+    cluster.env.sign_in("alice");
+    let [inherited, lost] = [2, 3].map(|node| upload(&mut cluster, node));
+    let load = Load::start(&cluster.env);
+
+    drain_and_return_the_followed_node(&mut cluster);
+    replace_node_1_although_its_replacement_is_killed(&mut cluster);
+    replace_node_2_with_a_media_heir(&mut cluster);
+    cluster.join(6, 5);
+    cluster.wait_for_members(&[3, 4, 5, 6]);
+    remove_node_3_through_itself(&mut cluster);
+    cluster.wait_for_members(&[4, 5, 6]);
+
+    let texts = load.finish();
+    for node in [4, 5, 6] {
+        assert_eq!(stored_texts(&cluster.env, &cluster.machines[&node].clients), texts);
+        assert_eq!(download(&cluster, node, &inherited).done().stdout_text(), "uploaded to node 2");
+    }
+    let refused = download(&cluster, 5, &lost).ended_with(3);
+    assert!(refused.stderr_text().contains("removed together with its files"), "{refused}");
+    // None of the nodes that node 4 found when it joined is left.
+    cluster.kill(4);
+    cluster.spawn(4, &[]);
+    cluster.wait_until_ready(4);
+}
+
+fn drain_and_return_the_followed_node(cluster: &mut Cluster) {
+    let node = cluster.followed_node().unwrap();
+    let machine = cluster.machine(node);
+    cluster.run(&format!("drain {node} --dry-run"));
+    assert_eq!(cluster.states(), "1 active, 2 active, 3 active");
+    assert_eq!(cluster.run(&format!("drain {node} --wait"))["state"], "drained");
+    assert_ne!(cluster.followed_node(), Some(node));
+    assert_eq!(cluster.run("status")["nodes"][node as usize - 1]["leads"], 0);
+    let turned_away = cluster.env.run(&["health", "--server", &machine.clients]).ended_with(3);
+    assert!(turned_away.stderr_text().contains("this node is drained"), "{turned_away}");
+    let other = node % 3 + 1;
+    cluster.assert_refused(&format!("replace {other} --with {node} --give-up-media"), "because it is drained");
+    cluster.assert_refused(&format!("transfer --shard 0 --to {node}"), "is drained");
+
+    cluster.kill(node);
+    cluster.spawn(node, &[]);
+    cluster.wait_until_ready(node);
+    wait_until("the node is drained again", || get_json(&machine.http, "/readyz")["state"] == "drained");
+    assert_eq!(cluster.run(&format!("drain {node} --cancel --wait"))["state"], "active");
+    wait_until("the node is ready", || get_json(&machine.http, "/readyz")["ready"] == true);
+    cluster.assert_refused(&format!("cancel {node}"), "nothing to cancel");
+    cluster.assert_refused("drain 9", "no node 9");
+}
+
+fn replace_node_1_although_its_replacement_is_killed(cluster: &mut Cluster) {
+    cluster.run("replace 1");
+    assert_eq!(cluster.run("cancel 1 --wait")["state"], "active");
+    assert_eq!(cluster.run("replace 1")["finished"], false);
+    cluster.assert_refused("drain 2", "the replacement of node 1 is in progress");
+    assert_eq!(cluster.run("status")["changes"][0]["stage"], "waiting for the replacement to join");
+    cluster.join(4, 2);
+    cluster.running[&4].wait_for_line("admitted to the running cluster");
+    cluster.kill(4);
+    cluster.join(4, 3);
+    assert_eq!(cluster.run("replace 1 --wait")["state"], "removed");
+    assert_has_left(cluster, 1);
+    cluster.assert_start_refused(1, &[], "node 1 was removed from its cluster");
+}
+
+fn replace_node_2_with_a_media_heir(cluster: &mut Cluster) {
+    cluster.join(5, 4);
+    cluster.wait_for_members(&[2, 3, 4, 5]);
+    cluster.assert_refused("replace 2 --with 5", "--media-heir");
+    cluster.assert_refused("replace 2 --with 5 --media-heir 4", "node 4 lacks media files of node 2");
+    let (from, to) = (cluster.data(2).join("media/kept"), cluster.data(4).join("media"));
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+    assert_eq!(cluster.run("replace 2 --with 5 --media-heir 4 --wait")["state"], "removed");
+    assert_has_left(cluster, 2);
+}
+
+/// The command waits on the very node that it removes.
+fn remove_node_3_through_itself(cluster: &mut Cluster) {
+    let own = cluster.machine(3).clients;
+    assert_eq!(cluster.run(&format!("remove 3 --give-up-media --wait --server {own}"))["state"], "removed");
+    assert_has_left(cluster, 3);
+}
+
+fn assert_has_left(cluster: &mut Cluster, node: u64) {
+    assert_eq!(cluster.running.remove(&node).unwrap().wait_for_exit(), Some(0));
+    assert!(!cluster.data(node).join("journal").exists() && !cluster.data(node).join("segments").exists());
+}
+
+/// Uploads a file through a node, which therefore stores it. Returns the file's id.
+fn upload(cluster: &mut Cluster, node: u64) -> String {
+    let (file, server) = (cluster.env.path("upload.txt"), cluster.machine(node).clients);
+    std::fs::write(&file, format!("uploaded to node {node}")).unwrap();
+    let put = ["media", "put", file.to_str().unwrap(), "--to", "bob", "-o", "json", "--server", &server];
+    cluster.env.run(&put).done().json()[0]["media"].as_str().unwrap().to_owned()
+}
+
+fn download(cluster: &Cluster, node: u64, media: &str) -> CommandOutput {
+    cluster.env.run(&["media", "get", media, "--out", "-", "--server", &cluster.machines[&node].clients])
+}
+
+#[test]
+fn nodes_return_after_losing_their_journal_or_address_and_strangers_are_refused() {
+    let mut cluster = Cluster::start();
+    cluster.wait_for_members(&[1, 2, 3]);
+    cluster.env.sign_in("alice");
+    let load = Load::start(&cluster.env);
+    move_node_2_to_a_host_name(&mut cluster);
+    let texts = load.finish();
+
+    cluster.kill(3);
+    corrupt_journal(&cluster.data(3), texts[0].as_bytes());
+    cluster.spawn(3, &[]);
+    cluster.running[&3].wait_for_line("the old replicas are set aside");
+    cluster.wait_for_members(&[1, 2, 3]);
+    wait_until("the old replicas are deleted", || !cluster.data(3).join("damaged").exists());
+
+    cluster.kill(1);
+    std::fs::remove_dir_all(cluster.data(1).join("journal")).unwrap();
+    cluster.spawn(1, &[]);
+    cluster.wait_until_ready(1);
+    cluster.wait_for_members(&[1, 2, 3]);
+    for node in [1, 3] {
+        assert_eq!(stored_texts(&cluster.env, &cluster.machines[&node].clients), texts);
+    }
+    refuse_a_node_with_other_keys(&mut cluster);
+    remove_node_3_while_it_is_down(&mut cluster);
+}
+
+fn move_node_2_to_a_host_name(cluster: &mut Cluster) {
+    cluster.run("drain 2 --wait");
+    cluster.kill(2);
+    let [listen] = unused_addresses();
+    let address = listen.replace("127.0.0.1", "localhost");
+    cluster.machines.get_mut(&2).unwrap().peers = listen;
+    cluster.spawn(2, &["--set", &format!("cluster.address={address}")]);
+    cluster.wait_until_ready(2);
+    cluster.run("cancel 2 --wait");
+    wait_until("the new address is recorded", || cluster.run("status")["nodes"][1]["address"] == *address);
+}
+
+fn refuse_a_node_with_other_keys(cluster: &mut Cluster) {
+    let (other, through) = (cluster.env.path("other"), cluster.machine(1).peers);
+    gateway::node::create_dev_keys(&other).unwrap();
+    let key = format!("auth.token_key_file={}", other.join("keys/token.pem").display());
+    cluster.assert_start_refused(4, &["--join", &through, "--set", &key], "keys");
+    assert_eq!(cluster.states(), "1 active, 2 active, 3 active");
+}
+
+fn remove_node_3_while_it_is_down(cluster: &mut Cluster) {
+    cluster.kill(3);
+    wait_until("node 3 counts as down", || {
+        let answer = cluster.command("remove 2 --dry-run");
+        answer.stderr_text().contains("no answer from 3")
+    });
+    cluster.assert_refused("remove 2", "no answer from 3");
+    cluster.assert_refused("remove 3", "--give-up-media");
+    assert_eq!(cluster.run("remove 3 --give-up-media --wait")["state"], "removed");
+    let segments = |cluster: &Cluster| snapshot(&cluster.data(3)).into_keys().filter(|path| path.extension().is_some_and(|end| end == "segment" || end == "toml")).collect::<Vec<_>>();
+    let before = segments(cluster);
+    cluster.assert_start_refused(3, &[], "removed");
+    assert_eq!(segments(cluster), before);
+}
+
+#[test]
+fn a_cluster_of_the_first_release_is_upgraded_and_then_grown() {
+    let fixture = unpack("v1-full", "cluster");
+    let mut env = TestNode::unstarted(tempfile::tempdir().unwrap());
+    env.data_at(&fixture.path().join("data"));
+    let mut cluster = Cluster::in_env(env);
+    let recorded = ClusterFile::read(&cluster.data(1)).unwrap().unwrap().nodes;
+    for node in 1..=3 {
+        let file = cluster.data(node).join("cluster.toml");
+        let mut text = std::fs::read_to_string(&file).unwrap();
+        for peer in &recorded {
+            text = text.replace(&peer.address, &cluster.machine(peer.node.0).peers);
+        }
+        std::fs::write(file, text).unwrap();
+    }
+    cluster.start_founders();
+    cluster.assert_refused("drain 1", "skein cluster upgrade");
+    assert!(!cluster.data(1).join("peers.toml").exists());
+
+    assert_eq!(cluster.run("upgrade")["upgraded"], true);
+    cluster.join(4, 1);
+    cluster.wait_until_ready(4);
+    cluster.wait_for_members(&[1, 2, 3, 4]);
+    cluster.env.listen = cluster.machine(4).clients;
+    assert_recorded_responses(&cluster.env, fixture.path(), WRITE_ROUNDS_TOTAL, &[]);
+}
