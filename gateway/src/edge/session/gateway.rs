@@ -142,7 +142,12 @@ impl Gateway {
 
     /// Whether this user must connect to another node. Administrators and backend services have the user id 0.
     pub(crate) fn turns_away(&self, user: UserId) -> bool {
-        user != UserId(0) && self.is_drained.load(Ordering::SeqCst)
+        user != UserId(0) && self.is_drained()
+    }
+
+    /// Whether an operator has drained this gateway's node.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.is_drained.load(Ordering::SeqCst)
     }
 
     /// Asks connections to reconnect elsewhere, and closes them once their requests are answered, or at `deadline`.

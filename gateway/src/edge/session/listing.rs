@@ -7,7 +7,7 @@ impl Gateway {
     /// Whether this gateway should get new clients. `can_store` tells whether its core can store messages.
     pub(crate) fn listing_health(&self, can_store: bool) -> Health {
         let is_full = self.connections() as u64 >= self.limits().connections;
-        if self.is_stopping() {
+        if self.is_stopping() || self.is_drained() {
             Health::Draining
         } else if is_full || self.limiter().overload.is_shedding() || !can_store {
             Health::Degraded

@@ -16,7 +16,8 @@ use crate::common::exit::{Failure, Outcome};
 use crate::common::output::{Globals, Printer, Row, escape_controls};
 use crate::common::progress::Progress;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval at which a command that waits asks for the progress.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a command that waits tolerates a server that does not answer. A node restarts well within this time.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a request is repeated while the cluster map has no leader, as it does just after an upgrade.

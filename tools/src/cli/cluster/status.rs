@@ -6,7 +6,7 @@ use clap::Args as ClapArgs;
 use gateway::client::{GatewayReport, NodeChange, NodeReport, Shard};
 use serde::Serialize;
 
-use super::change::ChangeRow;
+use super::change::{ChangeRow, POLL_INTERVAL};
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::Failure;
 use crate::common::output::{Format, Globals, Printer, Row};
@@ -14,6 +14,9 @@ use crate::common::output::{Format, Globals, Printer, Row};
 /// Arguments of `skein cluster status`.
 #[derive(ClapArgs)]
 pub struct Args {
+    /// First wait until no node is joining, and no other membership change is in progress
+    #[arg(long)]
+    wait: bool,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -187,7 +190,12 @@ struct ClusterStatus {
 /// Requests the cluster status from one node, which collects it from the other nodes, and prints it.
 pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, _) = connect(&args.admin, globals).await?;
-    let (reports, gateways) = connection.look_at_cluster().await?;
+    let (mut reports, mut gateways) = connection.look_at_cluster().await?;
+    while args.wait && !change_rows(&reports).is_empty() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        // Connect anew, because a change can outlast an administrator's token.
+        (reports, gateways) = connect(&args.admin, globals).await?.0.look_at_cluster().await?;
+    }
     let status = ClusterStatus {
         level: reports.iter().filter_map(|report| report.levels).map(|levels| levels.applied.0).max(),
         shards: shard_rows(&reports),
