@@ -30,7 +30,7 @@ pub(crate) enum Address {
     Unadvertised,
     /// The node is not responding to the other nodes of the cluster.
     Away,
-    /// The node is not a member of the cluster, and this node has its files.
+    /// The node was removed, and this node is the heir of its files.
     Inherited,
     /// The node was removed, and its files were given up.
     GivenUp,

@@ -126,10 +126,14 @@ pub(super) async fn resolve_cluster(
     let (member, node, level) = match joined {
         Joined::Running(admission) => (Member::admitted(dir, &admission)?, admission.node, admission.level),
         Joined::Founding(register) => {
-            let missing = || StartError::new("the cluster's node list does not include this node", "report this as a bug");
+            let missing =
+                || StartError::new("the cluster's node list does not include this node", "report this as a bug");
             let node = register.node(key).ok_or_else(missing)?;
             let Register { cluster, shards, nodes, level, .. } = register;
             (Member::of(ClusterFile { cluster, shards, nodes }), node, level)
+        }
+        _ => {
+            return Err(StartError::new("the cluster's answer to the join request is unknown", "report this as a bug"));
         }
     };
     member.file.init_locked_directory(lock, node, level, config.dev, now)?;
@@ -209,6 +213,7 @@ async fn request_join_until_all_joined(
             Joined::Running(admission) => {
                 return pin_cluster(dir, key, cluster, admission.cluster).map(|()| Joined::Running(admission));
             }
+            other => return Ok(other),
         };
         pin_cluster(dir, key, cluster, register.cluster)?;
         if register.is_complete() {

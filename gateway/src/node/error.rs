@@ -114,7 +114,10 @@ pub(super) fn from_sequencer(error: sequencer::Error, data_dir: &Path) -> StartE
 /// The error for a node that is started after its removal from the cluster.
 pub(super) fn removed_node_error(what: String, data_dir: &Path) -> StartError {
     let dir = data_dir.display();
-    StartError::new(what, format!("delete {dir}; to use this machine again, join with an empty directory as a new node"))
+    StartError::new(
+        what,
+        format!("delete {dir}; to use this machine again, join with an empty directory as a new node"),
+    )
 }
 
 /// Returns the advice shown to the operator when the data directory is corrupt.

@@ -50,14 +50,20 @@ impl JoinClient {
 
     /// Sends the request to each address. Returns the first admission, or the reason why each node gave none.
     async fn ask_each_node(&self) -> Result<Result<Joined, String>, StartError> {
-        let mut reasons = Vec::new();
+        let (mut reasons, mut refusals) = (Vec::new(), 0);
         for address in &self.addresses {
             match request_join(address, &self.request, self.former_key, self.tls.as_ref()).await {
                 Ok(joined) => return Ok(Ok(joined)),
                 Err(JoinError::Unreachable(why)) => reasons.push(format!("{address} ({why})")),
                 Err(JoinError::Refused(why)) => {
-                    let what = format!("{address} refused to admit this node: {why}");
-                    return Err(StartError::new(what, "nothing was changed"));
+                    refusals += 1;
+                    // A member asks all peers that it knows. One of them may have left the cluster, or may have a
+                    // certificate that does not name its host.
+                    if self.former_key.is_none() || refusals == self.addresses.len() {
+                        let what = format!("{address} refused to admit this node: {why}");
+                        return Err(StartError::new(what, "nothing was changed"));
+                    }
+                    reasons.push(format!("{address} ({why})"));
                 }
             }
         }

@@ -43,12 +43,9 @@ pub(super) fn start_media_store(
 
 /// Returns where clients get the files that were uploaded to the node `place`. `here` is this node.
 fn locate(place: NodeId, here: NodeId, sequencer: &Sequencer) -> Address {
-    // Node id 0 stands for an S3 bucket. Any other id that is not a member's belonged to the cluster of a backup, whose
-    // files the operator has copied to every node.
-    let is_of_backup = |node: NodeId| node != NodeId(0) && sequencer.nodes().iter().all(|member| member.node != node);
     match sequencer.cluster_map().map_or(Some(place), |map| map.media_holder(place)) {
         None => Address::GivenUp,
-        Some(holder) if holder == here || is_of_backup(holder) => Address::Inherited,
+        Some(holder) if holder == here => Address::Inherited,
         Some(holder) => address_of(holder, sequencer),
     }
 }

@@ -349,7 +349,8 @@ impl PreparedNode {
         let progress = startup.clone();
         self.http_server.readiness.explain_by(move || progress.waiting_for());
         let (options, from) = (sequencer_options(config, &self.identity), self.identity.restored_from);
-        let opened = Sequencer::open_restored_reporting(options, from, journal.clone(), self.clock.clone(), &startup).await;
+        let opened =
+            Sequencer::open_restored_reporting(options, from, journal.clone(), self.clock.clone(), &startup).await;
         Ok((journal, opened.map_err(|error| error::from_sequencer(error, &config.data_dir))?))
     }
 
@@ -410,7 +411,8 @@ impl PreparedNode {
         let member = identity.key.map(|_| identity.node);
         let core = Some(CoreReloadTargets { keys, credentials, member, components: Arc::downgrade(&components) });
         let reloader = Reloader { certificates, core };
-        let node = Node { config, identity, client_addr, http_addr, components, http_server, accepting, reloader, lock };
+        let node =
+            Node { config, identity, client_addr, http_addr, components, http_server, accepting, reloader, lock };
         membership::follow_cluster_map(&node);
         Ok(node)
     }
@@ -515,7 +517,9 @@ async fn recover_journal(config: &Config, written: Arc<Written>) -> Result<logst
         let disk = logstore::io::counted(logstore::io::real(&root), written);
         Journal::open(disk, options, Box::new(stop_process))
     });
-    opening.await.map_err(|panic| StartError::new(format!("opening the journal failed: {panic}"), "report this as a bug"))
+    opening
+        .await
+        .map_err(|panic| StartError::new(format!("opening the journal failed: {panic}"), "report this as a bug"))
 }
 
 /// Exits the process after a failed disk write or sync. The kernel may have dropped the unwritten data, so a successful

@@ -146,7 +146,16 @@ impl Handshake {
             (convert::decode_public_keys(&greeted.token_keys)?, convert::decode_public_keys(&greeted.admin_keys)?);
         let (node, history) = (NodeId(greeted.node), convert::decode_history_id(&greeted.history)?);
         let (keys, cores) = (PublicKeys { token, admin }, decode_cores(greeted.cores));
-        Ok(Handshake { address, node, history, shards, keys, resumes: greeted.resumes, is_leaving: greeted.leaving, cores })
+        Ok(Handshake {
+            address,
+            node,
+            history,
+            shards,
+            keys,
+            resumes: greeted.resumes,
+            is_leaving: greeted.leaving,
+            cores,
+        })
     }
 }
 

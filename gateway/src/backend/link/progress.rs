@@ -34,7 +34,15 @@ impl ProgressUpdates {
     /// Starts with nothing sent, so the first poll reports everything.
     pub(super) fn new(core: Arc<LocalCore>) -> ProgressUpdates {
         let ranges = core.sequencer.ranges();
-        ProgressUpdates { core, ranges, leads: Vec::new(), dispatched: Vec::new(), cores: Vec::new(), looks: 0, next: Instant::now() }
+        ProgressUpdates {
+            core,
+            ranges,
+            leads: Vec::new(),
+            dispatched: Vec::new(),
+            cores: Vec::new(),
+            looks: 0,
+            next: Instant::now(),
+        }
     }
 
     /// Waits until the next poll is due.

@@ -32,8 +32,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::batches::in_batches;
 use super::codec::ProstCodec;
-use super::listings::ListingsMethod;
 use super::core_address::encode_cores;
+use super::listings::ListingsMethod;
 use super::live_queue::LiveQueue;
 use super::progress::ProgressUpdates;
 use super::requests::{ReadyResponse, RequestHandler};

@@ -21,7 +21,11 @@ use super::{CONNECT_TIMEOUT, CONNECTION_WINDOW_BYTES, KEEP_ALIVE, KEEP_ALIVE_TIM
 const STREAMS_MAX: u32 = 16;
 
 /// Creates a channel to a core whose certificate is valid for `name`. It connects on first use.
-pub(super) fn channel_to(core: SocketAddr, name: &str, tls: Option<&PeerTls>) -> Result<Channel, tonic::transport::Error> {
+pub(super) fn channel_to(
+    core: SocketAddr,
+    name: &str,
+    tls: Option<&PeerTls>,
+) -> Result<Channel, tonic::transport::Error> {
     let scheme = if tls.is_some() { "https" } else { "http" };
     let endpoint = Endpoint::from_shared(format!("{scheme}://{core}"))?
         .connect_timeout(CONNECT_TIMEOUT)

@@ -12,8 +12,8 @@
 //!   connections' sync cursors are valid only in the current history.
 //! - Every request made for a user carries the user's credential, which their connection stores.
 
-mod listings;
 mod known_cores;
+mod listings;
 mod routes;
 mod watches;
 

@@ -69,7 +69,11 @@ pub(super) async fn greet(
         }
     })?;
     if gateway.turns_away(claims.user) {
-        return Err(RequestError::later(Code::Draining, "this node is drained: connect to another", DRAINED_RETRY_AFTER));
+        return Err(RequestError::later(
+            Code::Draining,
+            "this node is drained: connect to another",
+            DRAINED_RETRY_AFTER,
+        ));
     }
     if request.attach {
         // With `attach` set, the connection subscribes to live delivery and receives records. It therefore needs

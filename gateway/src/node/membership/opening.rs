@@ -53,7 +53,8 @@ impl PreparedNode {
     ) -> Result<(Journal, Arc<Sequencer>), OpenError> {
         let (config, dir) = (&self.config, &self.config.data_dir);
         let port = Port::bind(config.cluster.listen, "cluster.listen")?;
-        let peering = member.file.peering(&self.identity).map_err(|why| inconsistent_cluster_files_error(config, &why))?;
+        let peering =
+            member.file.peering(&self.identity).map_err(|why| inconsistent_cluster_files_error(config, &why))?;
         let peering = Peering { tls: self.certificates.peer_tls_config(), ..peering };
         let cached = CachedPeers::read(dir, member.file.cluster)?;
         // A node that joined a restored cluster has copied segments with the backup's history id, which it never learns.
@@ -70,7 +71,9 @@ impl PreparedNode {
         let options = SequencerOptions { shards: member.file.shards, ..sequencer_options(config, &self.identity) };
         let listener = port.listen()?;
         peer_address::report(config);
-        match Sequencer::open_member(options, peering, listener, journal.clone(), self.clock.clone(), member_options).await {
+        match Sequencer::open_member(options, peering, listener, journal.clone(), self.clock.clone(), member_options)
+            .await
+        {
             Ok(sequencer) => Ok((journal, sequencer)),
             Err(failure @ (sequencer::Error::NoReplicas { .. } | sequencer::Error::ReplicaLost { .. })) => {
                 let _ = tokio::task::spawn_blocking(move || journal.close()).await;
@@ -88,7 +91,6 @@ impl PreparedNode {
         options.store_peers =
             Box::new(move |list: &PeerList| CachedPeers { list: list.clone(), has_joined }.write(&dir, cluster));
         options.joined = member.joined;
-        options.restored_from = self.identity.restored_from;
         options.new_address = peer_address::new_address(&self.config);
         options.common = keys::fingerprint(&self.config)?;
         options.move_bytes_per_second = self.config.cluster.move_bytes_per_second.0;

@@ -59,13 +59,19 @@ impl Loss {
 
 impl PreparedNode {
     /// Gets new replicas in place of the lost ones. Fails with `cause` if no peer can supply them.
-    pub(super) async fn rejoin(&mut self, member: &Member, loss: Loss, cause: StartError) -> Result<Member, StartError> {
+    pub(super) async fn rejoin(
+        &mut self,
+        member: &Member,
+        loss: Loss,
+        cause: StartError,
+    ) -> Result<Member, StartError> {
         let can_rejoin = self.identity.level >= Level::FIFTH && !self.peer_addresses(member)?.is_empty();
         let Some(former_key) = self.identity.key.filter(|_| can_rejoin) else { return Err(cause) };
         tracing::error!("{}; asking the cluster for new replicas", cause.what);
         let rejoining = Rejoining { former_key: Hex(former_key), key: Hex(rand::random()) };
         let path = self.config.data_dir.join(REJOINING_FILE);
-        write_toml(&path, "Identifies this node while it asks for new replicas.", &rejoining).map_err(io("write", &path))?;
+        write_toml(&path, "Identifies this node while it asks for new replicas.", &rejoining)
+            .map_err(io("write", &path))?;
         self.finish_rejoin(member, rejoining, loss).await.map_err(|failure| {
             let what = format!("{}; the cluster has not supplied new replicas: {}", cause.what, failure.what);
             StartError::new(what, cause.remedy)
@@ -101,7 +107,12 @@ impl PreparedNode {
         Ok(member)
     }
 
-    async fn request_readmission(&self, member: &Member, rejoining: Rejoining, loss: Loss) -> Result<Admission, StartError> {
+    async fn request_readmission(
+        &self,
+        member: &Member,
+        rejoining: Rejoining,
+        loss: Loss,
+    ) -> Result<Admission, StartError> {
         let address = peer_address::current_address(&self.config).map_or_else(|| own_address(&self.config), Ok)?;
         let client = JoinClient {
             addresses: self.peer_addresses(member)?,
@@ -111,7 +122,9 @@ impl PreparedNode {
             readiness: self.http_server.readiness.clone(),
         };
         match client.until_answered(loss.patience()).await? {
-            Joined::Running(admission) if (admission.cluster, admission.node) == (member.file.cluster, self.identity.node) => {
+            Joined::Running(admission)
+                if (admission.cluster, admission.node) == (member.file.cluster, self.identity.node) =>
+            {
                 Ok(admission)
             }
             _ => Err(StartError::new(

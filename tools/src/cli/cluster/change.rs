@@ -194,7 +194,12 @@ impl Request {
     }
 
     /// Polls until the change is complete. Reconnects if the connection ends, as it does when its token expires.
-    async fn wait(&self, mut connection: Connection, accepted: &NodeChange, globals: &Globals) -> Result<NodeChange, Failure> {
+    async fn wait(
+        &self,
+        mut connection: Connection,
+        accepted: &NodeChange,
+        globals: &Globals,
+    ) -> Result<NodeChange, Failure> {
         let bar = Progress::begin("", accepted.shards.into());
         let (mut answered, mut stage) = (Instant::now(), String::new());
         loop {

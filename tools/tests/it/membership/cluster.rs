@@ -145,7 +145,8 @@ impl Cluster {
         wait_until(&format!("nodes {nodes:?} are the members"), || {
             let Some(status) = self.command("status").json().pop() else { return false };
             let listed = status["nodes"].as_array().unwrap();
-            let is_settled = |node: &Value| node["state"] == "active" && node["voter"] == true && node["reachable"] == true;
+            let is_settled =
+                |node: &Value| node["state"] == "active" && node["voter"] == true && node["reachable"] == true;
             listed.iter().map(|node| node["node"].as_u64().unwrap()).eq(nodes.iter().copied())
                 && listed.iter().all(is_settled)
                 && status["changes"].as_array().unwrap().is_empty()

@@ -28,7 +28,10 @@ impl Load {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let stop = Arc::new(AtomicBool::new(false));
         let stopping = stop.clone();
-        Load { stop, thread: std::thread::spawn(move || runtime.block_on(send_and_receive(&server, tokens, &stopping))) }
+        Load {
+            stop,
+            thread: std::thread::spawn(move || runtime.block_on(send_and_receive(&server, tokens, &stopping))),
+        }
     }
 
     /// Stops sending, and returns the texts that were acknowledged.
@@ -72,7 +75,9 @@ async fn send_and_receive(server: &str, [alice, bob]: [String; 2], stop: &Atomic
 async fn next_text(receiver: &mut Session, conversation: ConversationId) -> String {
     loop {
         match tokio::time::timeout(TIMEOUT, receiver.next()).await.expect("the message is delivered").unwrap() {
-            Event::Record(record) if record.conversation == conversation && record.content.starts_with(TEXT_PREFIX.as_bytes()) => {
+            Event::Record(record)
+                if record.conversation == conversation && record.content.starts_with(TEXT_PREFIX.as_bytes()) =>
+            {
                 return String::from_utf8(record.content.to_vec()).unwrap();
             }
             Event::Offline { error, .. } => panic!("the receiver's connection was closed: {error}"),

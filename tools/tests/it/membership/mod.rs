@@ -174,7 +174,12 @@ fn remove_node_3_while_it_is_down(cluster: &mut Cluster) {
     cluster.assert_refused("remove 2", "no answer from 3");
     cluster.assert_refused("remove 3", "--give-up-media");
     assert_eq!(cluster.run("remove 3 --give-up-media --wait")["state"], "removed");
-    let segments = |cluster: &Cluster| snapshot(&cluster.data(3)).into_keys().filter(|path| path.extension().is_some_and(|end| end == "segment" || end == "toml")).collect::<Vec<_>>();
+    let segments = |cluster: &Cluster| {
+        snapshot(&cluster.data(3))
+            .into_keys()
+            .filter(|path| path.extension().is_some_and(|end| end == "segment" || end == "toml"))
+            .collect::<Vec<_>>()
+    };
     let before = segments(cluster);
     cluster.assert_start_refused(3, &[], "removed");
     assert_eq!(segments(cluster), before);

@@ -91,7 +91,8 @@ impl Connection {
             NodeAction::Drain => self.call(Operation::DrainNode, &proto::DrainNode { node, dry_run }).await?,
             NodeAction::Remove(media) => {
                 let (media_heir, give_up_media) = media.fields();
-                self.call(Operation::RemoveNode, &proto::RemoveNode { node, dry_run, media_heir, give_up_media }).await?
+                self.call(Operation::RemoveNode, &proto::RemoveNode { node, dry_run, media_heir, give_up_media })
+                    .await?
             }
             NodeAction::Replace(with, media) => {
                 let ((media_heir, give_up_media), replacement) = (media.fields(), with.map_or(0, |with| with.0));

@@ -25,7 +25,6 @@ mod webhook;
 
 pub use account::{BegunErasure, Erasure, PendingNode};
 pub use bot::{Bot, BotKey, BotWebhook};
-pub use membership::{NodeAction, NodeChange, NodeMedia};
 pub use cluster::{GatewayReport, NodeLevels, NodeReport, TransferredLead, Upgrade};
 pub use conversation::{ConversationPage, SweptShard};
 #[cfg(feature = "admin")]
@@ -35,6 +34,7 @@ pub use group::{Group, GroupInfo, GroupLink, GroupPending, GroupPin, Member, Mem
 pub use import::{IMPORT_BYTES_MAX, ImportLook, ImportPlace};
 #[cfg(feature = "admin")]
 pub use log_format::LogFormat;
+pub use membership::{NodeAction, NodeChange, NodeMedia};
 pub use message::{Reactor, SendReply};
 pub use profile::{Profile, avatar_media};
 pub use push::WokenDevice;

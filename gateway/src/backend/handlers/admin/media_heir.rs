@@ -30,7 +30,9 @@ pub(super) async fn disposition(
     give_up: bool,
 ) -> Result<MediaDisposition, RequestError> {
     match (heir, give_up) {
-        (Some(_), true) => Err(RequestError::new(Code::BadField, "media files cannot both have an heir and be given up")),
+        (Some(_), true) => {
+            Err(RequestError::new(Code::BadField, "media files cannot both have an heir and be given up"))
+        }
         (Some(heir), false) => require_copies(core, node, heir).await.map(|()| MediaDisposition::Heir(heir)),
         (None, true) => Ok(MediaDisposition::GivenUp),
         // All nodes use the same kind of store, so a node that does not answer has no directory either.
@@ -44,7 +46,9 @@ pub(super) async fn disposition(
 
 /// Fails if `heir` lacks any file in a sample of `node`'s files. A node that does not answer cannot be sampled.
 async fn require_copies(core: &LocalCore, node: NodeId, heir: NodeId) -> Result<(), RequestError> {
-    let Some(sample) = stored_on(core, node, Vec::new()).await.filter(|sample| !sample.is_empty()) else { return Ok(()) };
+    let Some(sample) = stored_on(core, node, Vec::new()).await.filter(|sample| !sample.is_empty()) else {
+        return Ok(());
+    };
     // The cluster refuses an heir that does not answer.
     let Some(copied) = stored_on(core, heir, sample.clone()).await else { return Ok(()) };
     let Some(missing) = sample.iter().find(|media| !copied.contains(media)) else { return Ok(()) };
@@ -69,7 +73,8 @@ async fn stored_on(core: &LocalCore, node: NodeId, media: Vec<u64>) -> Option<Ve
 /// Answers another node's question about this node's files.
 pub(crate) async fn stored_media_for_peer(core: &LocalCore, question: Bytes) -> Answer {
     let media = stored_here(core, parse::<StoredMedia>(question)?.media).await;
-    let failed = |error: std::io::Error| RequestError::new(Code::Internal, format!("cannot read the media files: {error}"));
+    let failed =
+        |error: std::io::Error| RequestError::new(Code::Internal, format!("cannot read the media files: {error}"));
     Ok(encode(&StoredMedia { media: media.map_err(failed)? }))
 }
 
