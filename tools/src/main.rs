@@ -11,7 +11,7 @@
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use cli::{admin, cluster, config, help, push, server, user};
+use cli::{admin, cluster, config, diagnostics, help, push, server, user};
 use common::{exit, open_files, output, variables};
 use data::{backup, export, import, log};
 use lab::{bench, demo, dev, replay, torture};
@@ -46,6 +46,10 @@ enum Command {
     Server(server::Args),
     /// Check or print the configuration
     Config(config::Args),
+    /// Check this machine for a node: file limits, ports, disk, fsync time, certificates, clock and versions
+    Check(diagnostics::check::Args),
+    /// Collect information about a node for a bug report
+    Debug(diagnostics::bundle::Args),
     /// Start a dev node, replay and verify a synthetic sample chat, and keep running
     Demo(demo::Args),
     /// Run a local cluster for development
@@ -99,7 +103,15 @@ fn main() -> std::process::ExitCode {
     let matches = variables::without_unusable(command()).get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let globals = cli.globals;
-    let is_local = matches!(cli.command, Command::Server(_) | Command::Config(_) | Command::Demo(_) | Command::Push(_));
+    let is_local = matches!(
+        cli.command,
+        Command::Server(_)
+            | Command::Config(_)
+            | Command::Check(_)
+            | Command::Debug(_)
+            | Command::Demo(_)
+            | Command::Push(_)
+    );
     if is_local && has_tls_flag(&matches) {
         return exit::report(Err(exit::Failure::Usage(
             "--tls and --ca are for commands that connect to a node; configure a node's own certificate with --set \
@@ -110,6 +122,8 @@ fn main() -> std::process::ExitCode {
     exit::report(match cli.command {
         Command::Server(args) => server::run(args),
         Command::Config(args) => config::run(args, &globals),
+        Command::Check(args) => diagnostics::check::run(args, &globals),
+        Command::Debug(args) => diagnostics::bundle::run(args, &globals),
         Command::Demo(args) => demo::run(args, &globals),
         Command::Dev(args) => dev::run(args, &globals),
         Command::Cluster(args) => cluster::run(args, &globals),

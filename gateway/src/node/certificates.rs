@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use rustls::ServerConfig;
 use sequencer::PeerTls;
 
-use super::validity::Validity;
+use super::validity::{CertificateReport, Validity};
 use crate::config::{ClusterTlsConfig, Config, TlsConfig};
 use crate::edge::tls::{self, ReplaceableCertificate, TlsError};
 
@@ -54,6 +54,11 @@ impl Certificates {
     /// The settings for traffic between servers, if it uses TLS.
     pub(super) fn peer_tls_config(&self) -> Option<PeerTls> {
         self.peers.clone()
+    }
+
+    /// Describes the state of each certificate.
+    pub(super) fn reports(&self) -> Vec<CertificateReport> {
+        self.validities.lock().iter().map(|one| one.report(SystemTime::now())).collect()
     }
 
     /// Describes each certificate that is not valid, or expires soon.

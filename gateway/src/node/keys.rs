@@ -11,6 +11,7 @@ use super::credentials::Credentials;
 use super::error::StartError;
 use super::peer_address::peer_address_mismatch;
 use super::providers::{open_issuers, open_providers};
+use super::validity::CertificateReport;
 use super::webhooks::WebhookClients;
 use crate::auth::{KeyError, KeyFile, KeyRing, NodeTokens};
 use crate::config::{Config, RoleName, admin_key_path, token_key_path};
@@ -41,6 +42,8 @@ pub struct FileReport {
     pub missing: Vec<PathBuf>,
     /// Problems that do not keep a node from starting, such as a certificate that expires soon.
     pub warnings: Vec<String>,
+    /// The state of each configured certificate.
+    pub certificates: Vec<CertificateReport>,
 }
 
 /// Loads the configured keys for issuing and verifying tokens.
@@ -105,9 +108,10 @@ pub fn check_files(config: &Config) -> Result<Vec<PathBuf>, StartError> {
 
 /// Like [`check_files`], and also returns warnings.
 pub fn inspect_files(config: &Config) -> Result<FileReport, StartError> {
-    let mut warnings = Certificates::load(&config.tls, &config.cluster.tls)?.warnings();
+    let certificates = Certificates::load(&config.tls, &config.cluster.tls)?;
+    let mut warnings = certificates.warnings();
     warnings.extend(peer_address_mismatch(config));
-    Ok(FileReport { missing: check_keys_and_secrets(config)?, warnings })
+    Ok(FileReport { missing: check_keys_and_secrets(config)?, warnings, certificates: certificates.reports() })
 }
 
 fn check_keys_and_secrets(config: &Config) -> Result<Vec<PathBuf>, StartError> {

@@ -94,6 +94,7 @@ pub use providers::{open_provider, open_providers};
 pub use reload::{Reloader, is_read_once};
 pub use seed::{DEMO_ACCOUNTS, DEMO_GROUP};
 pub use standalone_gateway::GatewayNode;
+pub use validity::CertificateReport;
 
 /// The exit code after a failed disk write or sync. The process exits because it can no longer assume that its
 /// in-memory state is on disk.

@@ -26,6 +26,20 @@ pub(super) struct Validity {
     logged: Option<(ValidityState, SystemTime)>,
 }
 
+/// The state of a configured certificate file.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct CertificateReport {
+    /// The configuration key that holds the file's path.
+    pub key: &'static str,
+    /// When the certificate expires.
+    pub expires: SystemTime,
+    /// Whether peers accept the certificate now.
+    pub is_valid: bool,
+    /// The problem, if the certificate is not valid or expires soon.
+    pub warning: Option<String>,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ValidityState {
     NotYetValid,
@@ -65,6 +79,16 @@ impl Validity {
     /// Whether peers accept the certificates at `now`.
     pub(super) fn is_valid(&self, now: SystemTime) -> bool {
         matches!(self.state(now), ValidityState::Valid | ValidityState::Expiring)
+    }
+
+    /// Describes the certificates' state at `now`.
+    pub(super) fn report(&self, now: SystemTime) -> CertificateReport {
+        CertificateReport {
+            key: self.key,
+            expires: self.not_after,
+            is_valid: self.is_valid(now),
+            warning: self.warning(now),
+        }
     }
 
     /// The time of expiry, in Unix seconds.

@@ -1,12 +1,13 @@
 //! Commands that run, use and administer a server.
 //!
-//! [`server`], [`config`] and [`push`] read a node's configuration. [`user`] has the commands of a signed-in user,
+//! [`server`], [`config`], [`diagnostics`] and [`push`] read a node's configuration. [`user`] has the commands of a signed-in user,
 //! [`admin`] those that need the admin key, and [`cluster`] those that act on a whole cluster.
 //! [`help`] lists all commands in groups.
 
 pub mod admin;
 pub mod cluster;
 pub mod config;
+pub mod diagnostics;
 pub mod help;
 pub mod push;
 pub mod server;

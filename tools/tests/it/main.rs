@@ -20,6 +20,7 @@ mod chat;
 mod cluster_backup;
 mod conversation_settings;
 mod dev_cluster;
+mod diagnostics;
 mod environment;
 mod erasure_cluster;
 mod erasure_coverage;
