@@ -235,6 +235,44 @@ pub fn arguments<const N: usize>(settings: [(&str, String); N]) -> Vec<String> {
 }
 
 impl ClusterChild {
+    /// Prepares the machine with this number for a node that will join the cluster in `dir` later.
+    pub fn outside_cluster(dir: &Path, number: u16, peers: SocketAddr) -> anyhow::Result<ClusterChild> {
+        let (listen, http) = (free_port(None)?, free_port(None)?);
+        let (node, data_dir) = (NodeId(number.into()), dir.join(format!("node-{number}")));
+        let mut child = ClusterChild { node, data_dir, listen, http, peers, arguments: shared_key_arguments(dir) };
+        child.set_peer_address(peers);
+        Ok(child)
+    }
+
+    /// Sets the listen address for other nodes.
+    pub fn set_peer_address(&mut self, peers: SocketAddr) {
+        self.peers = peers;
+        self.replace_setting("cluster.listen", peers.to_string());
+    }
+
+    /// Makes the next start join the cluster in `dir` through `seeds`. If the cluster uses TLS, replaces this machine's
+    /// certificate with one for `node`. Without TLS, `node` must be the id that the cluster will assign.
+    pub fn prepare_to_join(&mut self, dir: &Path, node: NodeId, seeds: &[SocketAddr]) -> anyhow::Result<()> {
+        self.node = node;
+        self.replace_setting("cluster.join", seeds.iter().map(ToString::to_string).collect::<Vec<_>>().join(","));
+        let out = dir.join("tls").join(self.data_dir.file_name().context("the data directory has no name")?);
+        if out.exists() {
+            std::fs::remove_dir_all(&out)?;
+            let hosts = [self.peers.ip().to_string()];
+            ClusterCa::open(&dir.join("ca"))?.issue(node, &hosts, CERTIFICATE_LIFETIME, SystemTime::now(), &out)?;
+        }
+        Ok(())
+    }
+
+    /// Sets a configuration key, in place of its earlier value if it has one.
+    fn replace_setting(&mut self, key: &str, value: String) {
+        let prefix = format!("{key}=");
+        match self.arguments.iter_mut().find(|argument| argument.starts_with(&prefix)) {
+            Some(argument) => *argument = prefix + &value,
+            None => self.add_settings([(key, value)]),
+        }
+    }
+
     /// Adds configuration settings.
     fn add_settings<const N: usize>(&mut self, settings: [(&str, String); N]) {
         self.arguments.extend(arguments(settings));

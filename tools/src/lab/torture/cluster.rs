@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::Context;
+use logstore::id::NodeId;
 use rustix::process::Signal;
 use sequencer::Level;
 
@@ -13,12 +14,13 @@ use super::disk::Disk;
 use super::fault::FaultKind;
 use super::gateway::Gateway;
 use super::history::Replica;
-use super::network::{self, Location, Network, Placement};
+use super::network::{self, LoadBalancer, Location, Network, Placement};
 use super::node::Node;
 use super::partition::Cut;
 use crate::common::exit::Failure;
 use crate::lab::harness::disk_syncs::{self, SyncBucket};
 use crate::lab::harness::metrics_page::MetricsPage;
+use crate::lab::harness::nodes::arguments;
 
 /// Number of shards, as on a dev node.
 pub const SHARDS: u16 = 4;
@@ -27,14 +29,26 @@ pub const SHARDS: u16 = 4;
 pub struct Cluster {
     nodes: Vec<Node>,
     gateways: Vec<Gateway>,
+    /// What only a run needs in which nodes join and leave.
+    turnover: Option<Turnover>,
     /// The network between the nodes, or `None` for a single node.
     network: Option<Network>,
-    /// The traffic that is currently blocked for each node.
-    cuts: BTreeMap<Replica, Cut>,
+    /// The traffic that is currently blocked for each machine.
+    cuts: BTreeMap<u16, Cut>,
     /// The nodes' metrics, accumulated across restarts.
     counted: MetricsPage,
     // Declared last, so that the directory is removed only after the nodes have been killed.
     dir: tempfile::TempDir,
+}
+
+/// The means to put a new node at the position of an old one.
+struct Turnover {
+    /// The machine on which the next node will join, or on which a node is leaving.
+    spare: Node,
+    /// Gives each position a client address that outlasts its nodes.
+    load_balancer: LoadBalancer,
+    /// The id of the node that joined last.
+    last_id: NodeId,
 }
 
 /// Options for starting the cluster under test.
@@ -48,10 +62,34 @@ pub struct ClusterOptions {
     pub binary: Option<PathBuf>,
     /// Extra command-line arguments for every node and gateway.
     pub arguments: Vec<String>,
-    /// Whether to use disks that can simulate power loss.
-    pub with_disks: bool,
+    /// The faults that will be injected. Some need disk images or a spare machine.
+    pub faults: Vec<FaultKind>,
     /// How the nodes are connected. `None` selects network namespaces if available, and otherwise a proxy.
     pub network: Option<network::Kind>,
+}
+
+impl ClusterOptions {
+    fn has_fault(&self, test: fn(FaultKind) -> bool) -> bool {
+        self.faults.iter().copied().any(test)
+    }
+
+    /// Returns the extra command-line arguments for every node.
+    fn node_arguments(&self) -> Vec<String> {
+        let scrubs = self.faults.contains(&FaultKind::CorruptSegment);
+        let scrubbing = scrubs.then(|| arguments([("sequencer.scrub_interval", "2s".to_owned())]));
+        [self.arguments.clone(), scrubbing.unwrap_or_default()].concat()
+    }
+
+    /// Creates the network between `machines` machines for nodes, and the gateways. A single node needs none.
+    fn create_network(&self, machines: u16) -> Result<Option<Network>, Failure> {
+        let network = (machines > 1).then(|| Network::create(self.network, machines + self.gateways)).transpose()?;
+        // A node that joins or moves tells its peers its own address, so their connections to it bypass the proxy.
+        let bypasses_proxy = matches!(network, Some(Network::Proxy(_))) && machines > self.nodes;
+        if bypasses_proxy && self.faults.contains(&FaultKind::Partition) {
+            return Err(Failure::Usage("partitions during membership changes need --network namespaces".to_owned()));
+        }
+        Ok(network)
+    }
 }
 
 impl Cluster {
@@ -60,41 +98,45 @@ impl Cluster {
         let private = std::os::unix::fs::PermissionsExt::from_mode(logstore::io::private::DIR_MODE);
         let dir = tempfile::Builder::new().prefix("skein-torture-").permissions(private).tempdir()?;
         let disk_of = |number: u16| Disk::create(&dir.path().join(format!("node-{number}")));
-        let disks =
-            (1..=wanted.nodes).filter(|_| wanted.with_disks).map(disk_of).collect::<anyhow::Result<Vec<_>>>()?;
-        let network = match wanted.nodes {
-            1 => None,
-            nodes => Some(Network::create(wanted.network, nodes + wanted.gateways)?),
-        };
+        let has_spare = wanted.has_fault(FaultKind::changes_cluster_map);
+        let machines = wanted.nodes + u16::from(has_spare);
+        let with_disks = (1..=machines).filter(|_| wanted.has_fault(FaultKind::needs_disk_images));
+        let disks = with_disks.map(disk_of).collect::<anyhow::Result<Vec<_>>>()?;
+        let network = wanted.create_network(machines)?;
         // A binary given by the user may be from any release, so use the first storage format level, which all releases
         // support.
         let level = if wanted.binary.is_some() { Level::FIRST } else { Level::NEWEST };
         let Placement { nodes, gateways } = match &network {
             None => Placement::single_node(dir.path(), SHARDS, wanted.gateways)?,
-            Some(network) => network.prepare_processes(dir.path(), wanted.nodes, wanted.gateways, level)?,
+            Some(network) => network.prepare_processes(dir.path(), wanted.nodes, has_spare, wanted.gateways, level)?,
         };
-        let nodes = nodes.into_iter().map(|node| Node::new(node, wanted.binary.clone(), &wanted.arguments)).collect();
+        let mut nodes: Vec<Node> =
+            nodes.into_iter().map(|node| Node::new(node, wanted.binary.clone(), &wanted.node_arguments())).collect();
+        nodes.iter_mut().zip(disks).for_each(|(node, disk)| node.disk = Some(disk));
+        let turnover = nodes.pop_if(|_| has_spare).map(|spare| Turnover::new(spare, &nodes)).transpose()?;
         let gateways = gateways
             .into_iter()
             .map(|gateway| Gateway::new(gateway, wanted.binary.clone(), &wanted.arguments))
             .collect();
         let mut cluster =
-            Cluster { nodes, gateways, network, cuts: BTreeMap::new(), counted: MetricsPage::default(), dir };
-        cluster.nodes.iter_mut().zip(disks).for_each(|(node, disk)| node.disk = Some(disk));
+            Cluster { nodes, gateways, turnover, network, cuts: BTreeMap::new(), counted: MetricsPage::default(), dir };
         cluster.nodes.iter_mut().try_for_each(Node::spawn)?;
         cluster.nodes.iter_mut().try_for_each(Node::wait_until_ready)?;
         cluster.gateways.iter_mut().try_for_each(Gateway::start)?;
         Ok(cluster)
     }
 
-    /// Returns each node's client address, in order.
+    /// Returns the client address of each position, in order.
     pub fn listen(&self) -> Vec<SocketAddr> {
-        self.nodes.iter().map(Node::listen).collect()
+        match &self.turnover {
+            Some(turnover) => turnover.load_balancer.addresses(),
+            None => self.nodes.iter().map(Node::listen).collect(),
+        }
     }
 
     /// Returns all client addresses: the nodes', then the standalone gateways'.
     pub fn all_client_addresses(&self) -> Vec<SocketAddr> {
-        self.nodes.iter().map(Node::listen).chain(self.gateways.iter().map(Gateway::listen)).collect()
+        self.listen().into_iter().chain(self.gateways.iter().map(Gateway::listen)).collect()
     }
 
     /// Returns the data directory that holds the keys shared by all nodes.
@@ -141,6 +183,7 @@ impl Cluster {
             // Nothing to do here: the blocked links change during a partition, so the caller sets them with
             // `set_partition`.
             FaultKind::Partition => {}
+            _ => anyhow::bail!("the fault {} has several steps", kind.name()),
         }
         let holds = Instant::now();
         // The fault took effect when the process was killed, because it answers no requests from then on. The start
@@ -156,8 +199,9 @@ impl Cluster {
 
     /// Blocks the given traffic of a node, replacing its previous partition.
     pub fn set_partition(&mut self, replica: Replica, cut: Cut) -> anyhow::Result<()> {
-        self.cuts.insert(replica, cut);
-        let links = self.cuts.iter().flat_map(|(node, cut)| cut.links(node.0, self.nodes.len() as u16)).collect();
+        let (machine, machines) = (self.node(replica)?.machine(), self.nodes.len() + self.turnover.iter().len());
+        self.cuts.insert(machine, cut);
+        let links = self.cuts.iter().flat_map(|(machine, cut)| cut.links(*machine, machines as u16)).collect();
         self.network.as_ref().context("a single node has no network to partition")?.cut(links)
     }
 
@@ -178,6 +222,7 @@ impl Cluster {
             FaultKind::Pause => self.node(replica)?.resume(),
             FaultKind::PauseGateway => self.gateway(replica)?.resume(),
             FaultKind::Partition => self.set_partition(replica, Cut::Nothing),
+            _ => anyhow::bail!("the fault {} has several steps", kind.name()),
         }
     }
 
@@ -227,7 +272,54 @@ impl Cluster {
         self.nodes.iter_mut().for_each(Node::kill);
     }
 
-    fn node(&mut self, replica: Replica) -> anyhow::Result<&mut Node> {
+    /// Copies the logs of all nodes and gateways into `to`. The nodes that ran on one machine share a log.
+    pub fn copy_logs(&self, to: &Path) -> std::io::Result<()> {
+        logstore::io::private::create_dir_all(to)?;
+        for entry in std::fs::read_dir(self.dir.path())? {
+            let entry = entry?;
+            if entry.path().extension() == Some("log".as_ref()) {
+                std::fs::copy(entry.path(), to.join(entry.file_name()))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts a new node on the spare machine and puts it at a position. The node that was there keeps running, and its
+    /// machine becomes the spare one.
+    pub fn start_successor(&mut self, replica: Replica) -> anyhow::Result<()> {
+        let turnover = self.turnover.as_mut().context("the run has no spare machine")?;
+        let position = self.nodes.get_mut(usize::from(replica.0) - 1).context("there is no such node")?;
+        std::mem::swap(position, &mut turnover.spare);
+        turnover.last_id.0 += 1;
+        let id = turnover.last_id;
+        self.start_joining(replica, id)
+    }
+
+    /// Starts the node at a position with an empty data directory. It joins through the other nodes, with the id `id`.
+    pub fn start_joining(&mut self, replica: Replica, id: NodeId) -> anyhow::Result<()> {
+        let others = self.nodes.iter().zip(1..).filter(|(_, position)| *position != replica.0);
+        let (seeds, dir): (Vec<_>, _) = (others.map(|(node, _)| node.peer_address()).collect(), self.data_dir());
+        self.node(replica)?.start_joining(&dir, id, &seeds)
+    }
+
+    /// Sends new connections of a position's clients to the node that is there now.
+    pub fn redirect_clients(&mut self, replica: Replica) -> anyhow::Result<()> {
+        let listen = self.node(replica)?.listen();
+        self.turnover()?.load_balancer.redirect(usize::from(replica.0) - 1, listen);
+        Ok(())
+    }
+
+    /// Returns the node on the spare machine.
+    pub fn spare(&mut self) -> anyhow::Result<&mut Node> {
+        Ok(&mut self.turnover()?.spare)
+    }
+
+    fn turnover(&mut self) -> anyhow::Result<&mut Turnover> {
+        self.turnover.as_mut().context("the run has no spare machine")
+    }
+
+    /// Returns the node at a position.
+    pub fn node(&mut self, replica: Replica) -> anyhow::Result<&mut Node> {
         let at = usize::from(replica.0).checked_sub(1);
         at.and_then(|at| self.nodes.get_mut(at)).with_context(|| format!("there is no node {}", replica.0))
     }
@@ -236,5 +328,12 @@ impl Cluster {
     fn gateway(&mut self, replica: Replica) -> anyhow::Result<&mut Gateway> {
         let at = usize::from(replica.0).checked_sub(self.nodes.len() + 1);
         at.and_then(|at| self.gateways.get_mut(at)).with_context(|| format!("there is no gateway {}", replica.0))
+    }
+}
+
+impl Turnover {
+    fn new(spare: Node, founders: &[Node]) -> std::io::Result<Turnover> {
+        let load_balancer = LoadBalancer::new(founders.iter().map(Node::listen))?;
+        Ok(Turnover { spare, load_balancer, last_id: NodeId(founders.len() as u64) })
     }
 }

@@ -1,4 +1,5 @@
-//! A node's disk that can simulate power loss: XFS in an image file, shut down without writing back unsynced data.
+//! A node's disk that can be full or lose power: XFS in an image file. For a power loss, it is shut down without writing
+//! back unsynced data.
 //!
 //! It is always unmounted when dropped. Requires Linux, root and the XFS tools.
 
@@ -6,11 +7,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, bail};
+use rustix::fs::{FallocateFlags, fallocate};
 
 use super::fault::FaultKind;
 
 /// Size of the disk image, enough for one torture run. The image file is sparse.
 const IMAGE_BYTES: u64 = 4 << 30;
+/// The file that takes up the free space of a full disk.
+const FILLER_FILE: &str = "filler";
+/// The block size of the file system.
+const BLOCK_BYTES: u64 = 4096;
 
 /// A disk mounted at a node's data directory.
 pub struct Disk {
@@ -36,6 +42,25 @@ impl Disk {
         run_tool("umount", &[&self.at])
     }
 
+    /// Takes up all free space. Call this again to take up the space that the node has freed since.
+    pub fn fill(&self) -> anyhow::Result<()> {
+        let filler = std::fs::File::options().create(true).append(true).open(self.at.join(FILLER_FILE))?;
+        let mut bytes = IMAGE_BYTES;
+        while bytes >= BLOCK_BYTES {
+            match fallocate(&filler, FallocateFlags::empty(), filler.metadata()?.len(), bytes) {
+                Ok(()) => {}
+                Err(rustix::io::Errno::NOSPC) => bytes /= 2,
+                Err(error) => return Err(error).context("cannot fill the disk"),
+            }
+        }
+        Ok(())
+    }
+
+    /// Frees the space that [`Disk::fill`] took.
+    pub fn free(&self) -> anyhow::Result<()> {
+        Ok(std::fs::remove_file(self.at.join(FILLER_FILE))?)
+    }
+
     /// Mounts the disk.
     pub fn mount(&self) -> anyhow::Result<()> {
         run_tool("mount", &["-o".as_ref(), "loop".as_ref(), &self.image, &self.at])
@@ -51,21 +76,21 @@ impl Drop for Disk {
 
 /// Checks that this machine supports these faults. The error says what is missing.
 pub fn check(kinds: &[FaultKind]) -> Result<(), &'static str> {
-    if !cfg!(target_os = "linux") && kinds.iter().any(|kind| kind.needs_strace() || kind.cuts_power()) {
-        return Err("the faults power, power-all, sync-fails and sync-lies need Linux");
+    if !cfg!(target_os = "linux") && kinds.iter().any(|kind| kind.needs_strace() || kind.needs_disk_images()) {
+        return Err("the faults power, power-all, sync-fails, sync-lies, slow-disk and full-disk need Linux");
     }
     let finds = |tool: &str| Command::new(tool).arg("-V").output().is_ok();
     if kinds.iter().any(|kind| kind.needs_strace()) && !finds("strace") {
-        return Err("the faults sync-fails and sync-lies need strace");
+        return Err("the faults sync-fails, sync-lies and slow-disk need strace");
     }
-    if !kinds.iter().any(|kind| kind.cuts_power()) {
+    if !kinds.iter().any(|kind| kind.needs_disk_images()) {
         return Ok(());
     }
     if !rustix::process::geteuid().is_root() {
-        return Err("only root can mount the disks that the faults power, power-all and sync-lies need");
+        return Err("only root can mount the disks that the faults power, power-all, sync-lies and full-disk need");
     }
     if !finds("mkfs.xfs") || !finds("xfs_io") {
-        return Err("the faults power, power-all and sync-lies need mkfs.xfs and xfs_io (package xfsprogs)");
+        return Err("the faults power, power-all, sync-lies and full-disk need mkfs.xfs and xfs_io (package xfsprogs)");
     }
     Ok(())
 }

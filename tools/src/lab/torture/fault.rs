@@ -28,9 +28,33 @@ pub enum FaultKind {
     SyncFails,
     /// For a few seconds, fsync reports success without writing anything. Then the disk loses power.
     SyncLies,
+    /// Every fsync takes 200 ms longer. The node must give up its leaderships, and recover by itself.
+    SlowDisk,
+    /// The node's disk has no free space. The node must give up its leaderships, and recover by itself.
+    FullDisk,
+    /// Bytes of a segment file are overwritten. The node must replace the file with a peer's copy.
+    CorruptSegment,
+    /// Bytes of a stopped node's journal are overwritten. The node must get new replicas from its peers.
+    CorruptJournal,
+    /// `skein cluster replace`, then the join of a new node.
+    Replace,
+    /// The join of a new node, then `skein cluster remove`.
+    Remove,
+    /// `skein cluster drain`, then `skein cluster cancel`.
+    Drain,
+    /// kill -9 and the loss of the whole data directory, then `skein cluster replace` and a join under the same id.
+    LostDisk,
+    /// A restart on another peer port.
+    NewAddress,
 }
 
 impl FaultKind {
+    /// The faults that `--faults membership` stands for.
+    pub const MEMBERSHIP: [FaultKind; 5] =
+        [FaultKind::Replace, FaultKind::Remove, FaultKind::Drain, FaultKind::LostDisk, FaultKind::NewAddress];
+    /// The faults that `--faults corruption` stands for.
+    pub const CORRUPTION: [FaultKind; 2] = [FaultKind::CorruptSegment, FaultKind::CorruptJournal];
+
     /// Returns the name used on the command line and in output.
     pub fn name(self) -> &'static str {
         match self {
@@ -44,6 +68,15 @@ impl FaultKind {
             FaultKind::PowerAll => "power-all",
             FaultKind::SyncFails => "sync-fails",
             FaultKind::SyncLies => "sync-lies",
+            FaultKind::SlowDisk => "slow-disk",
+            FaultKind::FullDisk => "full-disk",
+            FaultKind::CorruptSegment => "corrupt-segment",
+            FaultKind::CorruptJournal => "corrupt-journal",
+            FaultKind::Replace => "replace",
+            FaultKind::Remove => "remove",
+            FaultKind::Drain => "drain",
+            FaultKind::LostDisk => "lost-disk",
+            FaultKind::NewAddress => "new-address",
         }
     }
 
@@ -54,8 +87,8 @@ impl FaultKind {
 
     /// Returns the minimum number of nodes for this fault to be meaningful.
     pub fn nodes_min(self) -> u16 {
-        // These faults need peers: to be partitioned from, or to restore the acknowledged data that a lying disk loses.
-        if matches!(self, FaultKind::Partition | FaultKind::SyncLies) { 3 } else { 1 }
+        // These faults need peers: to be partitioned from, to take over work, or to restore lost data.
+        if matches!(self, FaultKind::Partition | FaultKind::SyncLies) || self.is_procedure() { 3 } else { 1 }
     }
 
     /// Whether the fault targets all nodes at once.
@@ -70,21 +103,48 @@ impl FaultKind {
 
     /// Whether the fault can be active at the same time as faults of other processes.
     pub fn can_overlap(self) -> bool {
-        self.hits_gateway() || matches!(self, FaultKind::Kill | FaultKind::Pause | FaultKind::Partition)
+        self.hits_gateway() || self.is_procedure() || matches!(self, FaultKind::Kill | FaultKind::Pause | FaultKind::Partition)
     }
 
     /// Whether the fault is over as soon as the node has restarted.
     pub fn is_brief(self) -> bool {
         !matches!(self, FaultKind::Pause | FaultKind::PauseGateway | FaultKind::Partition | FaultKind::SyncLies)
+            && !self.is_procedure()
     }
 
-    /// Whether the fault simulates a power loss, for which each node needs its own disk image.
+    /// Whether the fault has several steps, and lasts until the cluster has completed them.
+    pub fn is_procedure(self) -> bool {
+        self.changes_cluster_map()
+            || matches!(self, FaultKind::SlowDisk | FaultKind::FullDisk | FaultKind::CorruptSegment)
+    }
+
+    /// Whether the fault changes the cluster's nodes. Only one such fault is active at a time.
+    pub fn changes_cluster_map(self) -> bool {
+        FaultKind::MEMBERSHIP.contains(&self) || self == FaultKind::CorruptJournal
+    }
+
+    /// Whether the fault destroys a copy of the data. Only one such fault is active at a time.
+    pub fn destroys_data(self) -> bool {
+        FaultKind::CORRUPTION.contains(&self) || self == FaultKind::LostDisk
+    }
+
+    /// Whether this is planned work, which must cost no failed send and no connection at a standalone gateway.
+    pub fn is_planned_work(self) -> bool {
+        matches!(self, FaultKind::Replace | FaultKind::Remove | FaultKind::Drain)
+    }
+
+    /// Whether each node needs its own disk image.
+    pub fn needs_disk_images(self) -> bool {
+        self.cuts_power() || self == FaultKind::FullDisk
+    }
+
+    /// Whether the fault simulates a power loss.
     pub fn cuts_power(self) -> bool {
         matches!(self, FaultKind::Power | FaultKind::PowerAll | FaultKind::SyncLies)
     }
 
     /// Whether the fault is injected into system calls with strace.
     pub fn needs_strace(self) -> bool {
-        matches!(self, FaultKind::SyncFails | FaultKind::SyncLies)
+        matches!(self, FaultKind::SyncFails | FaultKind::SyncLies | FaultKind::SlowDisk)
     }
 }

@@ -1,4 +1,7 @@
 //! Executes a fault plan.
+//!
+//! Invariants, also when faults overlap: a process has one fault at a time, one fault at a time changes the cluster
+//! map, and one fault at a time destroys data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,6 +10,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use futures::future::try_join_all;
 use parking_lot::Mutex;
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio::time::{sleep, sleep_until};
 
 use super::cluster::Cluster;
@@ -17,95 +23,151 @@ use super::plan::{Injection, RECOVERY_GAP};
 use super::recorder::Recorder;
 use crate::lab::harness::child::{POLL_INTERVAL, START_TIMEOUT};
 
-/// Injects each fault at its planned time, or [`RECOVERY_GAP`] after the previous one was healed if that is later. Returns
-/// when all are healed. Faults that would not be over by `end` are skipped.
-pub async fn inject(
-    plan: Vec<Injection>,
-    end: Duration,
-    cluster: Arc<Mutex<Cluster>>,
+/// Injects faults into a cluster.
+pub struct Injector {
+    pub(super) cluster: Arc<Mutex<Cluster>>,
     recorder: Arc<Recorder>,
-) -> anyhow::Result<()> {
-    let began = tokio::time::Instant::now();
-    let mut soonest = began;
-    for injection in plan {
-        let begins = soonest.max(began + injection.at);
-        if begins + injection.lasts > began + end {
-            break;
-        }
-        sleep_until(begins).await;
-        run_fault(injection, Overlap::None, &cluster, &recorder).await?;
-        soonest = tokio::time::Instant::now() + RECOVERY_GAP;
-    }
-    Ok(())
+    /// Whether faults of different processes may be active at the same time.
+    pub(super) may_overlap: bool,
+    /// Whether nodes are also killed while they join or leave.
+    pub(super) kills_changing_nodes: bool,
+    /// Held while a fault of the process is active.
+    processes: Mutex<BTreeMap<Replica, Arc<AsyncMutex<()>>>>,
+    /// Held while a fault has destroyed a copy of the data.
+    redundancy: AsyncMutex<()>,
 }
 
-/// Injects each fault at its planned time, even if others are active. Returns when all are healed. A fault waits only
-/// for the previous fault of the same process.
-pub async fn inject_overlapping(
-    plan: Vec<Injection>,
-    cluster: Arc<Mutex<Cluster>>,
-    recorder: Arc<Recorder>,
-) -> anyhow::Result<()> {
-    let (began, cluster, recorder) = (tokio::time::Instant::now(), &cluster, &*recorder);
-    let mut by_process: BTreeMap<Replica, Vec<Injection>> = BTreeMap::new();
-    plan.into_iter().for_each(|injection| by_process.entry(injection.replica).or_default().push(injection));
-    let in_order = |injections: Vec<Injection>| async move {
-        for injection in injections {
-            sleep_until(began + injection.at).await;
-            run_fault(injection, Overlap::Possible, cluster, recorder).await?;
+impl Injector {
+    /// Creates an injector for one fault at a time.
+    pub fn sequential(cluster: &Arc<Mutex<Cluster>>, recorder: &Arc<Recorder>) -> Injector {
+        Injector {
+            cluster: cluster.clone(),
+            recorder: recorder.clone(),
+            may_overlap: false,
+            kills_changing_nodes: false,
+            processes: Mutex::default(),
+            redundancy: AsyncMutex::default(),
         }
-        anyhow::Ok(())
-    };
-    try_join_all(by_process.into_values().map(in_order)).await.map(drop)
-}
-
-/// Whether other injected faults may be active at the same time as this one.
-#[derive(Clone, Copy)]
-enum Overlap {
-    None,
-    Possible,
-}
-
-async fn run_fault(
-    injection: Injection,
-    others: Overlap,
-    cluster: &Arc<Mutex<Cluster>>,
-    recorder: &Recorder,
-) -> anyhow::Result<()> {
-    let Injection { replica, kind, lasts, cuts, .. } = injection;
-    if kind == FaultKind::SyncLies {
-        // Faked fsyncs have no visible effect until the disk loses power, so the power loss counts as the start of the
-        // fault.
-        with_cluster(cluster, move |cluster| cluster.fake_syncs(replica)).await?;
-        sleep(lasts).await;
     }
-    let look = move |cluster: &mut Cluster| {
-        cluster.scrape_metrics();
-        Ok(cluster.led_by(replica))
-    };
-    let shards = with_cluster(cluster, look).await?;
-    recorder.record_disruption();
-    // Record the start time only once the fault is in effect. Otherwise a message acknowledged just before the fault
-    // would count as a recovery.
-    let mut holds = with_cluster(cluster, move |cluster| cluster.inject_fault(replica, kind)).await?;
-    recorder.notify_fault_active();
-    match kind {
-        FaultKind::Partition => holds = run_partition(replica, cuts, cluster, recorder).await?,
-        FaultKind::SyncLies => {}
-        _ => sleep(lasts).await,
+
+    /// Creates an injector for the overlapping faults of `plan`.
+    pub fn overlapping(cluster: &Arc<Mutex<Cluster>>, recorder: &Arc<Recorder>, plan: &[Injection]) -> Injector {
+        let kills_changing_nodes = plan.iter().any(|injection| injection.kind == FaultKind::Kill);
+        Injector { may_overlap: true, kills_changing_nodes, ..Injector::sequential(cluster, recorder) }
     }
-    let from_ns = recorder.ns_at(holds);
-    match (others, kind) {
-        (Overlap::Possible, FaultKind::Kill | FaultKind::KillGateway) => {
-            restart_and_wait_until_ready(replica, kind, cluster).await?
+
+    /// Injects each fault at its planned time, or [`RECOVERY_GAP`] after the previous one was healed if that is later.
+    /// Returns when all are healed. Faults that would not be over by `end` are skipped.
+    pub async fn inject_in_turn(self, plan: Vec<Injection>, end: Duration) -> anyhow::Result<()> {
+        let began = tokio::time::Instant::now();
+        let mut soonest = began;
+        for injection in plan {
+            let begins = soonest.max(began + injection.at);
+            if begins + injection.lasts > began + end {
+                break;
+            }
+            sleep_until(begins).await;
+            self.run_fault(injection).await?;
+            soonest = tokio::time::Instant::now() + RECOVERY_GAP;
         }
-        _ => with_cluster(cluster, move |cluster| cluster.heal(replica, kind)).await?,
+        Ok(())
     }
-    recorder.record_disruption();
-    let healed_ns = Some(recorder.now_ns());
-    recorder.record_fault(Fault { kind, replica, from_ns, healed_ns, shards });
-    print_fault(kind, replica, Duration::from_nanos(from_ns), lasts);
-    Ok(())
+
+    /// Injects each fault at its planned time, even if others are active, unless an invariant makes it wait. Returns
+    /// when all are healed. Faults that have waited beyond `end` are skipped.
+    pub async fn inject_overlapping(self, plan: Vec<Injection>, end: Option<Duration>) -> anyhow::Result<()> {
+        let (began, injector) = (tokio::time::Instant::now(), &self);
+        let mut queues: BTreeMap<Replica, Vec<Injection>> = BTreeMap::new();
+        for injection in plan {
+            let queue = if injection.kind.changes_cluster_map() { Replica::ALL } else { injection.replica };
+            queues.entry(queue).or_default().push(injection);
+        }
+        let in_order = |injections: Vec<Injection>| async move {
+            for injection in injections {
+                sleep_until(began + injection.at).await;
+                if end.is_some_and(|end| began.elapsed() > end) {
+                    break;
+                }
+                injector.run_fault(injection).await?;
+            }
+            anyhow::Ok(())
+        };
+        try_join_all(queues.into_values().map(in_order)).await.map(drop)
+    }
+
+    async fn run_fault(&self, injection: Injection) -> anyhow::Result<()> {
+        let Injection { replica, kind, mut lasts, .. } = injection;
+        let _redundancy = if kind.destroys_data() { Some(self.redundancy.lock().await) } else { None };
+        let process = self.processes.lock().entry(replica).or_default().clone();
+        let process = process.lock_owned().await;
+        if kind == FaultKind::SyncLies {
+            // Faked fsyncs have no visible effect until the disk loses power, so the power loss counts as the start of
+            // the fault.
+            with_cluster(&self.cluster, move |cluster| cluster.fake_syncs(replica)).await?;
+            sleep(lasts).await;
+        }
+        let look = move |cluster: &mut Cluster| {
+            cluster.scrape_metrics();
+            Ok(cluster.led_by(replica))
+        };
+        let shards = with_cluster(&self.cluster, look).await?;
+        self.recorder.record_disruption();
+        let holds = if kind.is_procedure() {
+            let began = Instant::now();
+            let completed = self.recorder.disrupting(self.run_procedure(&injection, process)).await;
+            completed.with_context(|| format!("{} of {}", kind.name(), replica.name()))?;
+            lasts = began.elapsed();
+            began
+        } else {
+            self.inject_and_heal(injection).await?
+        };
+        self.recorder.record_disruption();
+        let (from_ns, healed_ns) = (self.recorder.ns_at(holds), Some(self.recorder.now_ns()));
+        self.recorder.record_fault(Fault { kind, replica, from_ns, healed_ns, shards });
+        print_fault(kind, replica, Duration::from_nanos(from_ns), lasts);
+        Ok(())
+    }
+
+    /// Returns the time at which the fault took effect.
+    async fn inject_and_heal(&self, injection: Injection) -> anyhow::Result<Instant> {
+        let (Injection { replica, kind, lasts, cuts, .. }, cluster) = (injection, &self.cluster);
+        // Record the start time only once the fault is in effect. Otherwise a message acknowledged just before the fault
+        // would count as a recovery.
+        let mut holds = with_cluster(cluster, move |cluster| cluster.inject_fault(replica, kind)).await?;
+        self.recorder.notify_fault_active();
+        match kind {
+            FaultKind::Partition => holds = run_partition(replica, cuts, cluster, &self.recorder).await?,
+            FaultKind::SyncLies => {}
+            _ => sleep(lasts).await,
+        }
+        match kind {
+            FaultKind::Kill | FaultKind::KillGateway if self.may_overlap => {
+                restart_and_wait_until_ready(replica, kind, cluster).await?
+            }
+            _ => with_cluster(cluster, move |cluster| cluster.heal(replica, kind)).await?,
+        }
+        Ok(holds)
+    }
+
+    /// Runs a fault that has several steps. Dropping `process` allows other faults of the node.
+    async fn run_procedure(&self, injection: &Injection, process: OwnedMutexGuard<()>) -> anyhow::Result<()> {
+        let &Injection { at, replica, kind, lasts, .. } = injection;
+        let chance = &mut SmallRng::seed_from_u64(at.as_millis() as u64);
+        with_cluster(&self.cluster, Cluster::ensure_all_running).await?;
+        self.recorder.notify_fault_active();
+        match kind {
+            FaultKind::SlowDisk => self.slow_down_disk(replica, lasts).await,
+            FaultKind::FullDisk => self.fill_disk(replica, lasts).await,
+            FaultKind::CorruptSegment => self.corrupt_segment(replica, chance).await,
+            FaultKind::CorruptJournal => self.corrupt_journal(replica, chance).await,
+            FaultKind::Replace => self.replace_node(replica, process, chance).await,
+            FaultKind::Remove => self.add_and_remove_node(replica, process, chance).await,
+            FaultKind::Drain => self.drain_and_cancel(replica, process, lasts).await,
+            FaultKind::LostDisk => self.replace_lost_disk(replica, chance).await,
+            FaultKind::NewAddress => self.move_to_new_address(replica).await,
+            _ => anyhow::bail!("the fault {} is not a procedure", kind.name()),
+        }
+    }
 }
 
 /// Starts a killed process and waits until it is ready. The cluster's mutex is not held while waiting, because the

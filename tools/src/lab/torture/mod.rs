@@ -9,6 +9,7 @@ mod action;
 mod check;
 mod cluster;
 mod conversation_history;
+mod corruption;
 mod device;
 mod disk;
 mod fault;
@@ -17,8 +18,10 @@ mod frames;
 mod gateway;
 mod history;
 mod inject;
+mod membership;
 mod network;
 mod node;
+mod operator;
 mod partition;
 mod plan;
 mod population;
@@ -28,9 +31,11 @@ mod recorder;
 mod report;
 mod run;
 mod schedule;
+mod sick_disk;
 mod tally;
 mod upgrade;
 
+use std::collections::HashMap;
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -42,7 +47,7 @@ use clap::Args as ClapArgs;
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::Globals;
 use fault::FaultKind;
-use history::History;
+use history::{History, Op};
 use plan::{Injection, PlanOptions};
 use report::Summary;
 
@@ -54,6 +59,7 @@ Examples:
   skein torture --nodes 3 --faults kill,pause,partition --duration 60s
   skein torture --nodes 3 --gateways 2 --faults kill,kill-gateway --duration 60s
   skein torture --nodes 3 --gateways 2 --faults kill,pause,pause-gateway --overlap --duration 60s
+  skein torture --nodes 3 --faults membership,slow-disk,full-disk,corruption --duration 120s
   skein torture --nodes 3 --schedule '2 pause n1 8; 3 kill n2 6' --duration 15s
   skein torture --nodes 1 --duration 20s --seed 7 --history run.jsonl -o json
 
@@ -77,7 +83,7 @@ pub struct Args {
     /// Let faults of different processes overlap, so that the cluster sometimes loses its quorum
     #[arg(long)]
     overlap: bool,
-    /// Inject exactly these faults: start (s), kill|pause|partition, process (n1, g1), duration (s), as in '1.0 kill n2
+    /// Inject exactly these faults: start (s), fault, process (n1, g1), duration (s), as in '1.0 kill n2
     /// 0.5; 1.2 pause g1 4'
     #[arg(long, value_name = "FAULTS", conflicts_with_all = ["faults", "overlap", "pause_min", "pause_max"])]
     schedule: Option<String>,
@@ -104,6 +110,9 @@ pub struct Args {
     /// Write every event to this file as JSON lines (see docs/torture.md)
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
+    /// Copy the logs of the nodes and gateways into this directory when the run ends
+    #[arg(long, value_name = "DIR")]
+    logs: Option<PathBuf>,
     /// Shortest pause or partition
     #[arg(long, value_name = "TIME", default_value = "500ms", value_parser = crate::common::args::duration)]
     pause_min: Duration,
@@ -142,22 +151,44 @@ enum FaultName {
     PowerAll,
     SyncFails,
     SyncLies,
+    SlowDisk,
+    FullDisk,
+    Corruption,
+    CorruptSegment,
+    CorruptJournal,
+    Membership,
+    Replace,
+    Remove,
+    Drain,
+    LostDisk,
+    NewAddress,
 }
 
 impl FaultName {
-    fn fault_kind(self) -> Option<FaultKind> {
+    fn fault_kinds(self) -> &'static [FaultKind] {
         match self {
-            FaultName::None => None,
-            FaultName::Kill => Some(FaultKind::Kill),
-            FaultName::KillAll => Some(FaultKind::KillAll),
-            FaultName::KillGateway => Some(FaultKind::KillGateway),
-            FaultName::Pause => Some(FaultKind::Pause),
-            FaultName::PauseGateway => Some(FaultKind::PauseGateway),
-            FaultName::Partition => Some(FaultKind::Partition),
-            FaultName::Power => Some(FaultKind::Power),
-            FaultName::PowerAll => Some(FaultKind::PowerAll),
-            FaultName::SyncFails => Some(FaultKind::SyncFails),
-            FaultName::SyncLies => Some(FaultKind::SyncLies),
+            FaultName::None => &[],
+            FaultName::Corruption => &FaultKind::CORRUPTION,
+            FaultName::Membership => &FaultKind::MEMBERSHIP,
+            FaultName::Kill => &[FaultKind::Kill],
+            FaultName::KillAll => &[FaultKind::KillAll],
+            FaultName::KillGateway => &[FaultKind::KillGateway],
+            FaultName::Pause => &[FaultKind::Pause],
+            FaultName::PauseGateway => &[FaultKind::PauseGateway],
+            FaultName::Partition => &[FaultKind::Partition],
+            FaultName::Power => &[FaultKind::Power],
+            FaultName::PowerAll => &[FaultKind::PowerAll],
+            FaultName::SyncFails => &[FaultKind::SyncFails],
+            FaultName::SyncLies => &[FaultKind::SyncLies],
+            FaultName::SlowDisk => &[FaultKind::SlowDisk],
+            FaultName::FullDisk => &[FaultKind::FullDisk],
+            FaultName::CorruptSegment => &[FaultKind::CorruptSegment],
+            FaultName::CorruptJournal => &[FaultKind::CorruptJournal],
+            FaultName::Replace => &[FaultKind::Replace],
+            FaultName::Remove => &[FaultKind::Remove],
+            FaultName::Drain => &[FaultKind::Drain],
+            FaultName::LostDisk => &[FaultKind::LostDisk],
+            FaultName::NewAddress => &[FaultKind::NewAddress],
         }
     }
 }
@@ -169,7 +200,7 @@ impl Args {
             duration: self.duration,
             nodes: self.nodes,
             gateways: self.gateways,
-            kinds: self.faults.iter().filter_map(|name| name.fault_kind()).collect(),
+            kinds: self.faults.iter().flat_map(|name| name.fault_kinds()).copied().collect(),
             lasts_min: self.pause_min,
             lasts_max: self.pause_max,
             overlap: self.overlap,
@@ -183,10 +214,20 @@ impl Args {
         }
         let plan_options = self.plan_options(seed);
         if let Some(text) = &self.schedule {
-            return schedule::parse(text, &plan_options).map_err(|why| Failure::Usage(format!("{why:#}")));
+            let plan = schedule::parse(text, &plan_options).map_err(|why| Failure::Usage(format!("{why:#}")))?;
+            self.check_support(&plan.iter().map(|injection| injection.kind).collect::<Vec<_>>())?;
+            return Ok(plan);
         }
-        disk::check(&plan_options.kinds).map_err(|why| Failure::Usage(why.to_owned()))?;
+        self.check_support(&plan_options.kinds)?;
         plan::plan(&plan_options).map_err(|why| Failure::Usage(why.to_string()))
+    }
+
+    /// Checks that this machine and the server binary support these faults.
+    fn check_support(&self, kinds: &[FaultKind]) -> Result<(), Failure> {
+        if let Some(kind) = kinds.iter().find(|kind| kind.is_procedure() && self.server_binary.is_some()) {
+            return Err(Failure::Usage(format!("the fault {} cannot be used with --server-binary", kind.name())));
+        }
+        disk::check(kinds).map_err(|why| Failure::Usage(why.to_owned()))
     }
 
     /// Whether a fault begins at its planned time even if others are active.
@@ -220,6 +261,7 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
     let plan = args.plan(seed)?;
     eprintln!("torture: seed {seed}, {} nodes, {} gateways, {} faults", args.nodes, args.gateways, plan.len());
     plan.iter().for_each(|injection| eprintln!("torture: {injection}"));
+    let is_planned_work = !plan.is_empty() && plan.iter().all(|injection| injection.kind.is_planned_work());
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let recorder = Arc::new(recorder::Recorder::new(cluster::SHARDS));
     let ran = runtime.block_on(run::run(&args, globals, seed, plan, &recorder));
@@ -237,8 +279,23 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
     summary.verdict()?;
     match recorder.failed_sends() {
         failed @ 1.. if args.upgrade => Err(Failure::Mismatch(format!("{failed} sends failed during the upgrade"))),
+        failed @ 1.. if is_planned_work => Err(Failure::Mismatch(format!("{failed} sends failed during planned work"))),
+        _ if is_planned_work && args.keep_connections => ensure_gateways_kept_connections(&history, args.nodes),
         _ => Ok(()),
     }
+}
+
+/// Fails if a client of a standalone gateway has received records on more than one connection.
+fn ensure_gateways_kept_connections(history: &History, nodes: u16) -> Outcome {
+    let mut first_connections = HashMap::new();
+    for event in &history.events {
+        let Op::Push { connection, replica } = event.op else { continue };
+        if replica.0 > nodes && *first_connections.entry(event.user).or_insert(connection) != connection {
+            let what = format!("gateway {} closed the connection of user {} during planned work", replica.0, event.user);
+            return Err(Failure::Mismatch(what));
+        }
+    }
+    Ok(())
 }
 
 fn write(path: &Path, history: &History) -> anyhow::Result<()> {

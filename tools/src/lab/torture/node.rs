@@ -1,13 +1,15 @@
 //! One node under test: its process, its data and the faults that affect only it.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::process::{Child, Command};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
-use gateway::node::EXIT_DISK_FAILED;
-use rustix::process::Signal;
+use anyhow::{Context, bail, ensure};
+use gateway::node::{EXIT_DISK_FAILED, is_removed_directory};
+use logstore::id::NodeId;
+use logstore::io::volume;
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::disk::Disk;
 use super::fault::FaultKind;
@@ -28,6 +30,8 @@ const CORRUPTION_ERROR_PHRASES: [&str; 2] = ["--read-around-damage", "from the s
 /// A node under test. Dropping it kills its process.
 pub struct Node {
     of: ClusterChild,
+    /// The number of the node's machine in the test network. It is the id of the first node on that machine.
+    machine: u16,
     location: Location,
     /// The binary for the node's next start, or `None` for the current executable.
     pub binary: Option<PathBuf>,
@@ -37,11 +41,11 @@ pub struct Node {
     child: Option<ChildNode>,
     /// Whether the process is paused, in which case a request to it would block.
     is_paused: bool,
-    /// The strace process that makes the node's fsync calls report success without syncing.
-    liar: Option<Child>,
+    /// The strace process that makes the node's fsync calls slow, or report success without syncing.
+    strace: Option<Child>,
     /// The node's metrics at the last scrape.
     seen: MetricsPage,
-    /// The node's own disk image, if the run simulates power loss. Dropped after the process is killed.
+    /// The node's own disk image, if the run simulates power loss or a full disk. Dropped after the process is killed.
     pub disk: Option<Disk>,
 }
 
@@ -49,13 +53,14 @@ impl Node {
     /// Creates the node without starting it.
     pub fn new((of, location): (ClusterChild, Location), binary: Option<PathBuf>, arguments: &[String]) -> Node {
         Node {
+            machine: of.node.0 as u16,
             of,
             location,
             binary,
             arguments: arguments.to_vec(),
             child: None,
             is_paused: false,
-            liar: None,
+            strace: None,
             seen: MetricsPage::default(),
             disk: None,
         }
@@ -108,7 +113,25 @@ impl Node {
     /// Kills the node and discards its unsynced data.
     pub fn cut_power(&mut self) -> anyhow::Result<()> {
         self.child = None;
-        self.disk.as_ref().context("cannot cut power: the node has no dedicated disk image")?.cut_power()
+        self.disk_image()?.cut_power()
+    }
+
+    /// Returns the node's own disk.
+    pub fn disk_image(&self) -> anyhow::Result<&Disk> {
+        self.disk.as_ref().context("the node has no dedicated disk image")
+    }
+
+    /// Makes every later fsync of the node take 200 ms longer.
+    pub fn delay_syncs(&mut self) -> anyhow::Result<()> {
+        self.strace = Some(self.attach_strace("inject=fdatasync,fsync:delay_enter=200000")?);
+        Ok(())
+    }
+
+    /// Ends the delay of the node's fsync calls.
+    pub fn detach_strace(&mut self) -> anyhow::Result<()> {
+        let mut strace = self.strace.take().context("strace is not attached to this node")?;
+        kill_process(Pid::from_child(&strace), Signal::TERM)?;
+        Ok(strace.wait().map(drop)?)
     }
 
     /// Makes every fsync of the node fail, and waits for the node to exit as a result.
@@ -133,15 +156,15 @@ impl Node {
 
     /// Makes every later fsync of the node report success without writing anything.
     pub fn fake_syncs(&mut self) -> anyhow::Result<()> {
-        self.liar = Some(self.attach_strace("inject=fdatasync,fsync,sync_file_range:retval=0")?);
+        self.strace = Some(self.attach_strace("inject=fdatasync,fsync,sync_file_range:retval=0")?);
         Ok(())
     }
 
     /// Ends the `sync-lies` fault with a simulated power loss. Fails if no fsync was actually faked.
     pub fn end_faked_syncs(&mut self) -> anyhow::Result<()> {
         self.cut_power()?;
-        let mut liar = self.liar.take().context("cannot end the sync-lies fault: it is not active on this node")?;
-        liar.wait()?;
+        let mut strace = self.strace.take().context("cannot end the sync-lies fault: it is not active on this node")?;
+        strace.wait()?;
         if !std::fs::read_to_string(self.strace_output_path())?.contains("(INJECTED)") {
             bail!("the sync-lies fault had no effect: the node did not sync while it was active");
         }
@@ -206,6 +229,7 @@ impl Node {
 
     /// Returns the shards that the node reports leading.
     pub fn led_shards(&self) -> anyhow::Result<Vec<u16>> {
+        ensure!(!self.is_paused, "the node is paused");
         let status: serde_json::Value =
             serde_json::from_str(&self.location.inside(|| get(self.of.http, "/status"))?.body)?;
         let shards = status["shards"].as_array().context("shards")?.iter();
@@ -233,5 +257,84 @@ impl Node {
 
     fn process(&self) -> anyhow::Result<&ChildNode> {
         self.child.as_ref().context("the node is not running")
+    }
+}
+
+/// Joining, leaving and observing, for the faults that have several steps.
+impl Node {
+    /// Returns the node's id in its cluster.
+    pub fn id(&self) -> NodeId {
+        self.of.node
+    }
+
+    /// Returns the number of the node's machine in the test network.
+    pub fn machine(&self) -> u16 {
+        self.machine
+    }
+
+    /// Returns the address on which the node accepts other nodes.
+    pub fn peer_address(&self) -> SocketAddr {
+        self.of.peers
+    }
+
+    /// Returns the node's data directory.
+    pub fn data_dir(&self) -> &Path {
+        &self.of.data_dir
+    }
+
+    /// Kills the node with SIGKILL, and starts it again without waiting for it.
+    pub fn restart(&mut self) -> anyhow::Result<()> {
+        self.kill();
+        self.spawn()
+    }
+
+    /// Like `restart`, with another port for the other nodes.
+    pub fn restart_on_new_port(&mut self) -> anyhow::Result<()> {
+        self.of.set_peer_address(self.location.unused_address_after(self.of.peers)?);
+        self.restart()
+    }
+
+    /// Kills the node, and deletes everything in its data directory.
+    pub fn wipe(&mut self) -> anyhow::Result<()> {
+        self.kill();
+        Ok(volume::clear(&self.of.data_dir)?)
+    }
+
+    /// Starts a node with the id `id` on an empty data directory. It joins the cluster in `dir` through `seeds`.
+    pub fn start_joining(&mut self, dir: &Path, id: NodeId, seeds: &[SocketAddr]) -> anyhow::Result<()> {
+        self.wipe()?;
+        self.of.prepare_to_join(dir, id, seeds)?;
+        self.spawn()
+    }
+
+    /// Returns the status with which the node has exited. Fails while it is running.
+    pub fn exit_status(&mut self) -> anyhow::Result<ExitStatus> {
+        let ended = self.child.as_mut().context("the node was not started")?.ended()?;
+        ended.with_context(|| format!("node {} is still running{}", self.id(), last_log_line(self.data_dir())))
+    }
+
+    /// Checks that a node that has exited knew of its removal, and has deleted its replicas.
+    pub fn ensure_has_left(&mut self, has_exited_properly: bool) -> anyhow::Result<()> {
+        self.child = None;
+        let (id, dir) = (self.id(), self.data_dir());
+        let has_left = has_exited_properly && is_removed_directory(dir);
+        ensure!(has_left, "node {id} exited without completing its removal{}", last_log_line(dir));
+        let kept = ["journal", "segments"].into_iter().find(|part| dir.join(part).exists());
+        kept.map_or(Ok(()), |part| Err(anyhow::anyhow!("the removed node {id} has kept its {part} directory")))
+    }
+
+    /// Fails, with the node's own explanation, unless it accepts clients.
+    pub fn ensure_ready(&self) -> anyhow::Result<()> {
+        ensure!(!self.is_paused, "the node is paused");
+        let answer = self.location.inside(|| get(self.of.http, "/readyz"))?;
+        ensure!(answer.status == 200, "node {} is not ready: {}", self.id(), answer.body.trim());
+        Ok(())
+    }
+
+    /// Fails unless the node reports this value for a gauge.
+    pub fn ensure_gauge(&self, name: &str, expected: f64) -> anyhow::Result<()> {
+        let value = self.location.inside(|| MetricsPage::scrape(self.of.http))?.get(name);
+        ensure!(value == Some(expected), "node {} reports {name} as {value:?}, not {expected}", self.id());
+        Ok(())
     }
 }

@@ -40,6 +40,11 @@ const FAKED_FSYNC_DURATION_MIN: Duration = Duration::from_secs(1);
 /// Maximum time for which fsyncs are faked; long enough for journal files to be created, copied to segments and reused.
 const FAKED_FSYNC_DURATION_MAX: Duration = Duration::from_secs(5);
 
+/// Minimum time for which a disk is slow or full. A node needs five seconds to judge its disk slow.
+const SICK_DISK_DURATION_MIN: Duration = Duration::from_secs(6);
+/// Maximum planned time for which a disk is slow or full.
+const SICK_DISK_DURATION_MAX: Duration = Duration::from_secs(8);
+
 /// Parameters for generating a fault plan.
 #[derive(Clone, Debug)]
 pub struct PlanOptions {
@@ -71,6 +76,7 @@ pub struct Injection {
     /// The kind of fault.
     pub kind: FaultKind,
     /// How long the fault lasts. A kill lasts until the restart. Faked fsyncs last until the simulated power loss.
+    /// A procedure, such as a membership change, also lasts until the cluster has completed it.
     pub lasts: Duration,
     /// The phases of a network partition, each as the blocked traffic and its duration. Empty for other faults.
     pub cuts: Vec<(Cut, Duration)>,
@@ -99,7 +105,7 @@ pub enum NoPlan {
     #[error("{} needs standalone gateways: use --gateways", .0.name())]
     NeedsGateways(FaultKind),
     /// The fault can be injected only while no other is active.
-    #[error("{} cannot overlap other faults: --overlap supports kill, pause, partition, kill-gateway and pause-gateway", .0.name())]
+    #[error("{} cannot overlap other faults: --overlap supports all but kill-all, power, power-all, sync-fails and sync-lies", .0.name())]
     CannotOverlap(FaultKind),
     /// The run is too short for a fault between the fault-free periods at its start and end.
     #[error("no fault fits into {} s: at least {} s are needed", .duration.as_secs_f64(), .needed.as_secs())]
@@ -190,6 +196,7 @@ fn random_injection(chance: &mut SmallRng, plan_options: &PlanOptions, at: Durat
             between(chance, plan_options.lasts_min, plan_options.lasts_max)
         }
         FaultKind::SyncLies => between(chance, FAKED_FSYNC_DURATION_MIN, FAKED_FSYNC_DURATION_MAX),
+        FaultKind::SlowDisk | FaultKind::FullDisk => between(chance, SICK_DISK_DURATION_MIN, SICK_DISK_DURATION_MAX),
         _ => between(chance, Duration::ZERO, DOWNTIME_MAX),
     };
     Injection { at, replica, kind, lasts, cuts: Vec::new() }

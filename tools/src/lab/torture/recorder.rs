@@ -15,6 +15,8 @@ pub struct Recorder {
     history: Mutex<History>,
     is_full: AtomicBool,
     disturbances: AtomicU64,
+    /// The number of active faults that may disrupt requests at any moment, not only when they start and end.
+    ongoing_disruptions: AtomicU64,
     connections: AtomicU64,
     failed_sends: AtomicU64,
     faults: watch::Sender<()>,
@@ -28,6 +30,7 @@ impl Recorder {
             history: Mutex::new(History { shards, ..History::default() }),
             is_full: AtomicBool::new(false),
             disturbances: AtomicU64::new(0),
+            ongoing_disruptions: AtomicU64::new(0),
             connections: AtomicU64::new(0),
             failed_sends: AtomicU64::new(0),
             faults: watch::Sender::new(()),
@@ -104,9 +107,21 @@ impl Recorder {
         self.disturbances.fetch_add(1, Ordering::SeqCst);
     }
 
+    /// Runs a fault during which any message may be sent twice.
+    pub async fn disrupting<T>(&self, fault: impl Future<Output = T>) -> T {
+        self.ongoing_disruptions.fetch_add(1, Ordering::SeqCst);
+        let outcome = fault.await;
+        self.record_disruption();
+        self.ongoing_disruptions.fetch_sub(1, Ordering::SeqCst);
+        outcome
+    }
+
     /// Returns how many times an injected fault has started or ended. A message's refusal is final only if this count
     /// has not changed since the message was sent. Otherwise an earlier attempt may still be in flight.
     pub fn disruption_count(&self) -> u64 {
+        if self.ongoing_disruptions.load(Ordering::SeqCst) > 0 {
+            self.record_disruption();
+        }
         self.disturbances.load(Ordering::SeqCst)
     }
 

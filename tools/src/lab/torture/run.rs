@@ -20,7 +20,7 @@ use super::action::{MESSAGES_PER_ACTION, SINGLE_MESSAGES_PER_ACTION};
 use super::cluster::{Cluster, ClusterOptions};
 use super::device::{Device, Phase};
 use super::finding::Finding;
-use super::inject::{inject, inject_overlapping};
+use super::inject::Injector;
 use super::plan::{FAULT_FREE_MARGIN, Injection};
 use super::population::Population;
 use super::probe::{PROBES, Probe};
@@ -31,6 +31,8 @@ use crate::common::exit::Failure;
 use crate::common::output::Globals;
 use crate::lab::harness::disk_syncs::SyncBucket;
 
+/// Timeout after the planned end of the load for the remaining faults to be healed. The load goes on meanwhile.
+const LAST_FAULT_TIMEOUT: Duration = Duration::from_secs(300);
 /// Timeout after the last fault for all requests in flight to finish.
 const IN_FLIGHT_REQUESTS_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for all clients to receive every record that the final read of the replicas returned. The checker reports
@@ -76,13 +78,16 @@ async fn start_cluster_and_run(
         // Make the path absolute, because a bare file name would be looked up in PATH.
         binary: args.server_binary.as_ref().map(std::path::absolute).transpose()?,
         arguments: args.server_arguments(),
-        with_disks: plan.iter().any(|injection| injection.kind.cuts_power()),
+        faults: plan.iter().map(|injection| injection.kind).collect(),
         network: args.network,
     };
     let cluster = tokio::task::spawn_blocking(move || Cluster::start(&wanted)).await??;
     let cluster = Arc::new(Mutex::new(cluster));
     let outcome = run_load_and_faults(args, globals, seed, plan, &cluster, recorder).await;
     cluster.lock().kill_all_nodes();
+    if let Some(dir) = &args.logs {
+        cluster.lock().copy_logs(dir).with_context(|| format!("cannot copy the logs to {}", dir.display()))?;
+    }
     outcome
 }
 
@@ -107,16 +112,20 @@ async fn run_load_and_faults(
             tokio::spawn(RollingUpgrade { older, nodes, gateways, cluster, recorder }.run(end))
         }
         None if args.allows_overlapping_faults() => {
-            tokio::spawn(inject_overlapping(plan, cluster.clone(), recorder.clone()))
+            // A schedule is carried out in full, however long that takes.
+            let end = args.schedule.is_none().then_some(end);
+            tokio::spawn(Injector::overlapping(cluster, recorder, &plan).inject_overlapping(plan, end))
         }
-        None => tokio::spawn(inject(plan, end, cluster.clone(), recorder.clone())),
+        None => tokio::spawn(Injector::sequential(cluster, recorder).inject_in_turn(plan, end)),
     };
-    wait_for_load_duration(args.duration, &mut devices, recorder).await?;
-    let made = timeout(IN_FLIGHT_REQUESTS_TIMEOUT, &mut faults)
-        .await
-        .context("timed out waiting for the last fault to be healed")?;
+    let healed = async {
+        let made = timeout(args.duration + LAST_FAULT_TIMEOUT, &mut faults).await;
+        let made = made.context("timed out waiting for the last fault to be healed")?;
+        Ok::<_, Failure>(made.context("the task that injects faults failed")??)
+    };
+    let loaded = tokio::try_join!(wait_for_load_duration(args.duration, &mut devices, recorder), healed);
     recorder.end_load();
-    made.context("the task that injects faults failed")??;
+    loaded?;
     let syncs = {
         let mut cluster = cluster.lock();
         cluster.ensure_all_running()?;

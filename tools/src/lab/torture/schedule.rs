@@ -38,7 +38,9 @@ fn parse_entry(text: &str, plan_options: &PlanOptions) -> anyhow::Result<Injecti
         ("pause", false) => FaultKind::Pause,
         ("pause", true) => FaultKind::PauseGateway,
         ("partition", false) => FaultKind::Partition,
-        _ => bail!("the fault must be kill, pause, or (for a node) partition"),
+        (name, is_gateway) => procedure_named(name)
+            .filter(|_| !is_gateway)
+            .context("the fault must be kill, pause, or (for a node) partition, a disk fault or a membership change")?,
     };
     ensure!(plan_options.nodes >= kind.nodes_min(), NoPlan::NeedsNodes { kind, nodes: plan_options.nodes });
     ensure!(lasts <= FAULT_DURATION_MAX, "a fault can last at most {} s", FAULT_DURATION_MAX.as_secs());
@@ -50,6 +52,11 @@ fn parse_entry(text: &str, plan_options: &PlanOptions) -> anyhow::Result<Injecti
     );
     let cuts = if kind == FaultKind::Partition { vec![(Cut::Both, lasts)] } else { Vec::new() };
     Ok(Injection { at, replica, kind, lasts, cuts })
+}
+
+fn procedure_named(name: &str) -> Option<FaultKind> {
+    let sick_disks = [FaultKind::SlowDisk, FaultKind::FullDisk];
+    FaultKind::MEMBERSHIP.into_iter().chain(FaultKind::CORRUPTION).chain(sick_disks).find(|kind| kind.name() == name)
 }
 
 fn parse_seconds(text: &str) -> anyhow::Result<Duration> {
@@ -103,6 +110,14 @@ mod tests {
                 (3250, "kill-gateway", 5, 0)
             ]
         );
+    }
+
+    #[test]
+    fn a_schedule_can_name_membership_changes_and_disk_faults() {
+        let plan = parse_with_test_options("1 replace n1 0; 2 slow-disk n2 7; 3 corrupt-journal n3 0").unwrap();
+        let kinds: Vec<_> = plan.iter().map(|injection| injection.kind).collect();
+        assert_eq!(kinds, [FaultKind::Replace, FaultKind::SlowDisk, FaultKind::CorruptJournal]);
+        assert!(parse_with_test_options("1 replace g1 0").is_err());
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::namespace::Namespace;
-use crate::lab::harness::child::get;
+use crate::lab::harness::child::{free_port, get};
 use crate::lab::harness::nodes::{ClusterChild, GatewayChild, place_gateways, prepare_alone};
 use crate::lab::harness::ports::Ports;
 
@@ -35,6 +35,15 @@ impl Location {
     /// Whether the process with this HTTP address answers that it is ready.
     pub fn is_ready(&self, http: SocketAddr) -> bool {
         self.inside(|| get(http, "/readyz")).is_ok_and(|answer| answer.status == 200)
+    }
+
+    /// Returns an address at this location that no process has listened on. `used` is the previous peer address.
+    pub fn unused_address_after(&self, used: SocketAddr) -> std::io::Result<SocketAddr> {
+        match self.namespace {
+            // The port after the first peer port is that for gateways.
+            Some(_) => Ok(SocketAddr::new(used.ip(), used.port() + 2)),
+            None => free_port(None),
+        }
     }
 
     /// Runs `act` in this location's network namespace. Processes that `act` starts stay in that namespace.

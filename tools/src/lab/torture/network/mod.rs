@@ -3,6 +3,7 @@
 //!
 //! Invariants: only loopback and these namespaces are ever contacted, and the machine's own network is not changed.
 
+mod load_balancer;
 mod location;
 mod namespace;
 mod namespaces;
@@ -15,8 +16,10 @@ use std::path::Path;
 
 use sequencer::Level;
 
-use crate::lab::harness::nodes::{ClusterSpec, place_gateways, place_gateways_with, prepare, prepare_with, secure};
+use crate::lab::harness::child::free_port;
+use crate::lab::harness::nodes::{ClusterChild, ClusterSpec, place_gateways, place_gateways_with, prepare, prepare_with, secure};
 use crate::lab::harness::ports::Ports;
+pub use load_balancer::LoadBalancer;
 pub use location::{Location, Placement};
 use namespaces::Namespaces;
 use proxy::LinkProxy;
@@ -61,12 +64,16 @@ impl Network {
         }
     }
 
-    /// Prepares nodes and gateways in `dir`, configured to reach each other over this network.
-    pub fn prepare_processes(&self, dir: &Path, nodes: u16, gateways: u16, level: Level) -> anyhow::Result<Placement> {
+    /// Prepares nodes and gateways in `dir`, configured to reach each other over this network. With `has_spare`, the
+    /// nodes are followed by a machine that is not part of the cluster yet.
+    pub fn prepare_processes(&self, dir: &Path, nodes: u16, has_spare: bool, gateways: u16, level: Level) -> anyhow::Result<Placement> {
         let wanted = ClusterSpec { level, ..ClusterSpec::dev(nodes) };
         match self {
             Network::Namespaces(namespaces) => {
                 let mut nodes = prepare(dir, ClusterSpec { peers: Some(namespaces::address), ..wanted })?;
+                if has_spare {
+                    nodes.push(ClusterChild::outside_cluster(dir, wanted.nodes + 1, namespaces::address(wanted.nodes))?);
+                }
                 let takes = |at| Ok(namespaces::gateways_address(at));
                 let mut gateways = place_gateways_with(dir, &mut nodes, gateways, Ports::Any, &takes)?;
                 secure(dir, &mut nodes, &mut gateways)?;
@@ -76,6 +83,9 @@ impl Network {
                 let add_link =
                     |from, to, listens| Ok(proxy.add_link((u16::try_from(from)?, u16::try_from(to)?), listens)?);
                 let mut nodes = prepare_with(dir, wanted, &add_link)?;
+                if has_spare {
+                    nodes.push(ClusterChild::outside_cluster(dir, wanted.nodes + 1, free_port(None)?)?);
+                }
                 let gateways = place_gateways(dir, &mut nodes, gateways, Ports::Any)?;
                 Placement::each(nodes, gateways, &|_, listen| Ok(Location::here(listen)))
             }

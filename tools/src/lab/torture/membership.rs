@@ -1,0 +1,149 @@
+//! The faults that change the cluster's nodes.
+//!
+//! A run with such faults has one machine more than it has nodes. A new node starts on that spare machine and takes over
+//! the position (`n1`, `n2`, ...) of the node that leaves, whose machine then becomes the spare one.
+//!
+//! Invariant: each fault ends with as many active nodes as the run began with, and with no change in progress.
+
+use std::time::Duration;
+
+use gateway::client::NodeChange;
+use logstore::id::NodeId;
+use rand::RngExt;
+use rand::rngs::SmallRng;
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::sleep;
+
+use super::history::Replica;
+use super::inject::{Injector, with_cluster};
+use super::node::Node;
+use super::plan::between;
+
+/// The test stores no media files, but the cluster cannot know that of a node that is down.
+const WITHOUT_MEDIA: &[&str] = &["--give-up-media"];
+/// The latest time at which a joining or leaving node is killed. Such a change takes a few seconds.
+const KILL_DELAY_MAX: Duration = Duration::from_secs(3);
+
+impl Injector {
+    /// Asks for a node's replacement, and then lets a new node join.
+    pub(super) async fn replace_node(
+        &self,
+        replica: Replica,
+        process: OwnedMutexGuard<()>,
+        chance: &mut SmallRng,
+    ) -> anyhow::Result<()> {
+        let leaver = self.id_at(replica).await?;
+        self.retry(|| self.run_command("replace", leaver, WITHOUT_MEDIA)).await?;
+        self.add_successor(replica, chance).await?;
+        drop(process);
+        self.see_leaver_exit(chance).await?;
+        self.until_reported(replica, is_settled).await
+    }
+
+    /// Lets a new node join and become a voter, and then removes an old one.
+    pub(super) async fn add_and_remove_node(
+        &self,
+        replica: Replica,
+        process: OwnedMutexGuard<()>,
+        chance: &mut SmallRng,
+    ) -> anyhow::Result<()> {
+        let leaver = self.id_at(replica).await?;
+        self.add_successor(replica, chance).await?;
+        drop(process);
+        self.until_reported(replica, is_settled).await?;
+        self.retry(|| self.run_command("remove", leaver, WITHOUT_MEDIA)).await?;
+        self.see_leaver_exit(chance).await?;
+        self.until_reported(replica, is_settled).await
+    }
+
+    /// Drains a node, and returns it to service after `lasts`.
+    pub(super) async fn drain_and_cancel(
+        &self,
+        replica: Replica,
+        process: OwnedMutexGuard<()>,
+        lasts: Duration,
+    ) -> anyhow::Result<()> {
+        let node = self.id_at(replica).await?;
+        self.retry(|| self.run_command("drain", node, &[])).await?;
+        drop(process);
+        self.until_reported(replica, |report| report.state == "drained").await?;
+        sleep(lasts).await;
+        // A cancellation whose answer was lost is refused when it is repeated, so the node's state decides.
+        self.retry(|| async move {
+            let cancelled = self.run_command("cancel", node, &[]).await;
+            if is_settled(&self.own_report(replica).await?) { Ok(()) } else { cancelled }
+        })
+        .await?;
+        self.until_reported(replica, is_settled).await?;
+        self.until_ready(replica).await
+    }
+
+    /// Deletes a node's data directory, and lets the node join again under its id.
+    pub(super) async fn replace_lost_disk(&self, replica: Replica, chance: &mut SmallRng) -> anyhow::Result<()> {
+        let before = self.retry(|| self.own_report(replica)).await?;
+        self.with_node(replica, Node::wipe).await?;
+        self.retry(|| self.run_command("replace", before.node, WITHOUT_MEDIA)).await?;
+        with_cluster(&self.cluster, move |cluster| cluster.start_joining(replica, before.node)).await?;
+        self.until_rejoined(replica, before.generation, chance).await
+    }
+
+    /// Kills a node, and starts it with another address for its peers.
+    pub(super) async fn move_to_new_address(&self, replica: Replica) -> anyhow::Result<()> {
+        self.with_node(replica, Node::restart_on_new_port).await?;
+        self.until_ready(replica).await
+    }
+
+    /// Waits until a node that has lost its replicas of `generation` votes with new ones.
+    pub(super) async fn until_rejoined(
+        &self,
+        replica: Replica,
+        generation: u32,
+        chance: &mut SmallRng,
+    ) -> anyhow::Result<()> {
+        if self.wait_for_time_to_kill(chance).await {
+            self.with_node(replica, Node::restart).await?;
+        }
+        self.until_ready(replica).await?;
+        self.until_reported(replica, |report| report.generation > generation && is_settled(report)).await
+    }
+
+    /// Starts a new node at a position, and sends the position's clients there once it is ready.
+    async fn add_successor(&self, replica: Replica, chance: &mut SmallRng) -> anyhow::Result<()> {
+        with_cluster(&self.cluster, move |cluster| cluster.start_successor(replica)).await?;
+        if self.wait_for_time_to_kill(chance).await {
+            self.with_node(replica, Node::restart).await?;
+        }
+        self.until_ready(replica).await?;
+        with_cluster(&self.cluster, move |cluster| cluster.redirect_clients(replica)).await
+    }
+
+    /// Waits until the node on the spare machine has exited by itself, and checks that it has deleted its replicas.
+    async fn see_leaver_exit(&self, chance: &mut SmallRng) -> anyhow::Result<()> {
+        let is_restarted = self.wait_for_time_to_kill(chance).await;
+        if is_restarted {
+            with_cluster(&self.cluster, |cluster| cluster.spare()?.restart()).await?;
+        }
+        let status = self.retry(|| with_cluster(&self.cluster, |cluster| cluster.spare()?.exit_status())).await?;
+        // A node that starts after its removal refuses to run.
+        let has_exited_properly = status.success() || is_restarted;
+        with_cluster(&self.cluster, move |cluster| cluster.spare()?.ensure_has_left(has_exited_properly)).await
+    }
+
+    /// Decides whether to kill a node that is joining or leaving. If so, waits a random time first.
+    async fn wait_for_time_to_kill(&self, chance: &mut SmallRng) -> bool {
+        let kills = self.kills_changing_nodes && chance.random_bool(0.5);
+        if kills {
+            sleep(between(chance, Duration::ZERO, KILL_DELAY_MAX)).await;
+        }
+        kills
+    }
+
+    async fn id_at(&self, replica: Replica) -> anyhow::Result<NodeId> {
+        self.with_node(replica, |node| Ok(node.id())).await
+    }
+}
+
+/// Whether a node is in service, and every shard has the members that the cluster map plans.
+fn is_settled(report: &NodeChange) -> bool {
+    report.state == "active" && report.is_finished && report.shards_done == report.shards
+}

@@ -1,0 +1,54 @@
+//! The faults that make a node's disk slow or full.
+//!
+//! The node must report the problem and give up its leaderships, and must report that it is healthy once the fault is
+//! over. While faults overlap, only the recovery is checked, because the other nodes may be unable to take over.
+
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+
+use super::history::Replica;
+use super::inject::Injector;
+use super::node::Node;
+
+const SLOW_DISK_GAUGE: &str = "skein_node_unhealthy{reason=\"slow_disk\"}";
+const FULL_DISK_GAUGE: &str = "skein_node_unhealthy{reason=\"full_disk\"}";
+
+impl Injector {
+    /// Delays a node's fsync calls for at least `lasts`.
+    pub(super) async fn slow_down_disk(&self, replica: Replica, lasts: Duration) -> anyhow::Result<()> {
+        self.with_node(replica, Node::delay_syncs).await?;
+        self.keep_sick(replica, lasts, SLOW_DISK_GAUGE, |_| Ok(())).await?;
+        self.with_node(replica, Node::detach_strace).await?;
+        self.retry(|| self.with_node(replica, |node| node.ensure_gauge(SLOW_DISK_GAUGE, 0.0))).await
+    }
+
+    /// Keeps a node's disk full for at least `lasts`.
+    pub(super) async fn fill_disk(&self, replica: Replica, lasts: Duration) -> anyhow::Result<()> {
+        self.keep_sick(replica, lasts, FULL_DISK_GAUGE, |node| node.disk_image()?.fill()).await?;
+        self.with_node(replica, |node| node.disk_image()?.free()).await?;
+        self.retry(|| self.with_node(replica, |node| node.ensure_gauge(FULL_DISK_GAUGE, 0.0))).await
+    }
+
+    /// Repeats `renew` until `lasts` has passed, and the node has set `gauge` and given up its leaderships.
+    async fn keep_sick(
+        &self,
+        replica: Replica,
+        lasts: Duration,
+        gauge: &'static str,
+        renew: fn(&Node) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let (end, is_checked) = (Instant::now() + lasts, !self.may_overlap);
+        let has_reacted = move |node: &mut Node| {
+            renew(node)?;
+            ensure!(Instant::now() >= end, "the fault has not lasted long enough");
+            if is_checked {
+                node.ensure_gauge(gauge, 1.0)?;
+                let led = node.led_shards()?;
+                ensure!(led.is_empty(), "the node still leads the shards {led:?}");
+            }
+            Ok(())
+        };
+        self.retry(|| self.with_node(replica, has_reacted)).await
+    }
+}
