@@ -103,7 +103,9 @@ impl FaultKind {
 
     /// Whether the fault can be active at the same time as faults of other processes.
     pub fn can_overlap(self) -> bool {
-        self.hits_gateway() || self.is_procedure() || matches!(self, FaultKind::Kill | FaultKind::Pause | FaultKind::Partition)
+        self.hits_gateway()
+            || self.is_procedure()
+            || matches!(self, FaultKind::Kill | FaultKind::Pause | FaultKind::Partition)
     }
 
     /// Whether the fault is over as soon as the node has restarted.

@@ -95,7 +95,8 @@ impl Injector {
         try_join_all(queues.into_values().map(in_order)).await.map(drop)
     }
 
-    async fn run_fault(&self, injection: Injection) -> anyhow::Result<()> {
+    /// Injects one fault, heals it and records it.
+    pub(super) async fn run_fault(&self, injection: Injection) -> anyhow::Result<()> {
         let Injection { replica, kind, mut lasts, .. } = injection;
         let _redundancy = if kind.destroys_data() { Some(self.redundancy.lock().await) } else { None };
         let process = self.processes.lock().entry(replica).or_default().clone();

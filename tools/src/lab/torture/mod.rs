@@ -291,7 +291,8 @@ fn ensure_gateways_kept_connections(history: &History, nodes: u16) -> Outcome {
     for event in &history.events {
         let Op::Push { connection, replica } = event.op else { continue };
         if replica.0 > nodes && *first_connections.entry(event.user).or_insert(connection) != connection {
-            let what = format!("gateway {} closed the connection of user {} during planned work", replica.0, event.user);
+            let what =
+                format!("gateway {} closed the connection of user {} during planned work", replica.0, event.user);
             return Err(Failure::Mismatch(what));
         }
     }

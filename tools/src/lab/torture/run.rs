@@ -19,6 +19,7 @@ use super::Args;
 use super::action::{MESSAGES_PER_ACTION, SINGLE_MESSAGES_PER_ACTION};
 use super::cluster::{Cluster, ClusterOptions};
 use super::device::{Device, Phase};
+use super::fault::FaultKind;
 use super::finding::Finding;
 use super::inject::Injector;
 use super::plan::{FAULT_FREE_MARGIN, Injection};
@@ -72,13 +73,14 @@ async fn start_cluster_and_run(
     plan: Vec<Injection>,
     recorder: &Arc<Recorder>,
 ) -> Result<RunOutcome, Failure> {
+    let after_upgrade = (args.upgrade && args.nodes > 1).then_some(FaultKind::Remove);
     let wanted = ClusterOptions {
         nodes: args.nodes,
         gateways: args.gateways,
         // Make the path absolute, because a bare file name would be looked up in PATH.
         binary: args.server_binary.as_ref().map(std::path::absolute).transpose()?,
         arguments: args.server_arguments(),
-        faults: plan.iter().map(|injection| injection.kind).collect(),
+        faults: plan.iter().map(|injection| injection.kind).chain(after_upgrade).collect(),
         network: args.network,
     };
     let cluster = tokio::task::spawn_blocking(move || Cluster::start(&wanted)).await??;

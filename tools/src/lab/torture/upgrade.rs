@@ -1,5 +1,5 @@
 //! Tests a rolling upgrade under load: switches every process from an older binary to the current one, rolls back,
-//! switches again, and then runs `skein cluster upgrade`.
+//! switches again, runs `skein cluster upgrade`, and then changes the cluster's nodes.
 //!
 //! Invariant: one process is down at a time, and the next step begins only when it is ready again.
 
@@ -17,8 +17,8 @@ use tokio::time::sleep_until;
 use super::cluster::Cluster;
 use super::fault::FaultKind;
 use super::history::{Fault, Replica};
-use super::inject::with_cluster;
-use super::plan::RECOVERY_GAP;
+use super::inject::{Injector, with_cluster};
+use super::plan::{Injection, RECOVERY_GAP};
 use super::recorder::Recorder;
 
 /// The exit code of a command that the server refused.
@@ -39,6 +39,8 @@ enum UpgradeStep {
     /// Checks that the older binary refuses to open an upgraded node's data directory, then restarts the node with the
     /// current binary.
     ShutOut(Replica),
+    /// Adds a node to the upgraded cluster, and removes node 1.
+    ChangeNodes,
 }
 
 /// A rolling upgrade of a cluster whose processes all start on the `older` binary.
@@ -63,6 +65,7 @@ fn upgrade_steps(nodes: u16, gateways: u16) -> Vec<UpgradeStep> {
     steps.push(UpgradeStep::Upgrade);
     steps.extend(all().skip(before_upgrade).map(UpgradeStep::Forward));
     steps.extend((1..=nodes).map(Replica).map(UpgradeStep::ShutOut));
+    steps.extend((nodes > 1).then_some(UpgradeStep::ChangeNodes));
     steps
 }
 
@@ -102,6 +105,11 @@ impl RollingUpgrade {
                     expect_older_binary_refuses_data_dir(cluster, replica, older)
                 })
                 .await
+            }
+            UpgradeStep::ChangeNodes => {
+                let (at, lasts) = (Duration::ZERO, Duration::ZERO);
+                let removal = Injection { at, replica: Replica(1), kind: FaultKind::Remove, lasts, cuts: Vec::new() };
+                Injector::sequential(&self.cluster, &self.recorder).run_fault(removal).await
             }
         }
     }
@@ -192,6 +200,7 @@ impl std::fmt::Display for UpgradeStep {
             UpgradeStep::UpgradeIsRefused => write!(f, "skein cluster upgrade refuses a node with the older binary"),
             UpgradeStep::Upgrade => write!(f, "skein cluster upgrade raises the format level"),
             UpgradeStep::ShutOut(node) => write!(f, "the older binary refuses the directory of {}", node.name()),
+            UpgradeStep::ChangeNodes => write!(f, "a new node joins, and node 1 is removed"),
         }
     }
 }
@@ -204,7 +213,7 @@ mod tests {
     fn nodes_switch_binaries_three_times_before_the_cluster_upgrade_and_the_last_gateway_after_it() {
         let each =
             |step: fn(Replica) -> UpgradeStep, numbers: &[u16]| numbers.iter().map(|n| step(Replica(*n))).collect();
-        let expected: [Vec<UpgradeStep>; 8] = [
+        let expected: [Vec<UpgradeStep>; 9] = [
             each(UpgradeStep::Forward, &[1, 2]),
             vec![UpgradeStep::UpgradeIsRefused],
             each(UpgradeStep::Forward, &[3, 4]),
@@ -213,6 +222,7 @@ mod tests {
             vec![UpgradeStep::Upgrade],
             each(UpgradeStep::Forward, &[4]),
             each(UpgradeStep::ShutOut, &[1, 2, 3]),
+            vec![UpgradeStep::ChangeNodes],
         ];
         assert_eq!(upgrade_steps(3, 1), expected.concat());
     }

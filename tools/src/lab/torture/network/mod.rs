@@ -17,7 +17,9 @@ use std::path::Path;
 use sequencer::Level;
 
 use crate::lab::harness::child::free_port;
-use crate::lab::harness::nodes::{ClusterChild, ClusterSpec, place_gateways, place_gateways_with, prepare, prepare_with, secure};
+use crate::lab::harness::nodes::{
+    ClusterChild, ClusterSpec, place_gateways, place_gateways_with, prepare, prepare_with, secure,
+};
 use crate::lab::harness::ports::Ports;
 pub use load_balancer::LoadBalancer;
 pub use location::{Location, Placement};
@@ -66,13 +68,24 @@ impl Network {
 
     /// Prepares nodes and gateways in `dir`, configured to reach each other over this network. With `has_spare`, the
     /// nodes are followed by a machine that is not part of the cluster yet.
-    pub fn prepare_processes(&self, dir: &Path, nodes: u16, has_spare: bool, gateways: u16, level: Level) -> anyhow::Result<Placement> {
+    pub fn prepare_processes(
+        &self,
+        dir: &Path,
+        nodes: u16,
+        has_spare: bool,
+        gateways: u16,
+        level: Level,
+    ) -> anyhow::Result<Placement> {
         let wanted = ClusterSpec { level, ..ClusterSpec::dev(nodes) };
         match self {
             Network::Namespaces(namespaces) => {
                 let mut nodes = prepare(dir, ClusterSpec { peers: Some(namespaces::address), ..wanted })?;
                 if has_spare {
-                    nodes.push(ClusterChild::outside_cluster(dir, wanted.nodes + 1, namespaces::address(wanted.nodes))?);
+                    nodes.push(ClusterChild::outside_cluster(
+                        dir,
+                        wanted.nodes + 1,
+                        namespaces::address(wanted.nodes),
+                    )?);
                 }
                 let takes = |at| Ok(namespaces::gateways_address(at));
                 let mut gateways = place_gateways_with(dir, &mut nodes, gateways, Ports::Any, &takes)?;
