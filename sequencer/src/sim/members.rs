@@ -22,7 +22,7 @@ use crate::shard::RemoteReplicas;
 use crate::shard::host::member::{open_replicas, own_replica};
 use crate::shard::host::membership::{MemberIdentity, Membership};
 use crate::shard::host::opening::ShardOpener;
-use crate::{Clock, ClusterNode, Error, JoinError, JoinRequest, PeerList};
+use crate::{Clock, ClusterNode, Error, JoinError, JoinRequest, Level, NodeLevel, PeerList};
 
 /// The shards of a simulated node, the meta shard included.
 pub(crate) const ALL_SHARDS: [ShardId; 3] = [ShardId(0), ShardId(1), ShardId::META];
@@ -190,7 +190,8 @@ async fn establish_identity(
         Ok(())
     };
     let peers = PeerDirectory::new(stored, Box::new(store));
-    MemberIdentity { cluster: options(node).history, replica, peers, new_address: None, common: String::new() }
+    let (cluster, level) = (options(node).history, NodeLevel::new(Level::NEWEST, |_| Ok(())));
+    MemberIdentity { cluster, replica, level, peers, new_address: None, common: String::new() }
 }
 
 /// Asks to join until a node admits this one. Returns the generation of its replicas.

@@ -97,7 +97,7 @@ async fn connect_and_open(
     let stored = peers.unwrap_or_else(|| PeerList::new(0, peering.nodes.clone(), Vec::new()));
     let replica = own_replica(&journal, peering.node, joined, &stored);
     let peers = PeerDirectory::new(stored, store_peers);
-    let us = Arc::new(ClusterIdentity::for_member(peering, level, peers.clone(), new_address.clone()));
+    let us = Arc::new(ClusterIdentity::for_member(peering, level.clone(), peers.clone(), new_address.clone()));
     startup.set_peers(&us.nodes(), options.node);
     let (replicas, questions) = (Replicas::with_journal(journal.clone()), RequestHandler::default());
     let tonic = Arc::new(RpcClient::new(&us)?);
@@ -109,7 +109,7 @@ async fn connect_and_open(
     let answering = RpcServer::start(listener, us.clone(), replicas, questions.clone(), places, clock.clone());
     tonic.check_accepted_by_peers().await?;
     tonic.follow_peers();
-    let identity = MemberIdentity { cluster, replica: replica?, peers, new_address, common };
+    let identity = MemberIdentity { cluster, replica: replica?, level, peers, new_address, common };
     let opener = ShardOpener::begin(options, None, others, journal, clock)?.reporting_to(&startup);
     let membership = Membership::new(identity, &opener);
     let admits = Arc::downgrade(&membership);

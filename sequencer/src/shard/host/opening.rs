@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, try_join_all};
 use logstore::Journal;
 use logstore::id::{HistoryId, NodeId, ReplicaId, ShardId};
 use logstore::segment::BlockCache;
@@ -243,16 +243,7 @@ impl ShardOpener {
 
     /// Replays the given shards and starts their Raft groups, concurrently.
     async fn start_shards(self: &Arc<Self>, ids: BTreeSet<ShardId>) -> Result<Vec<StartedShard>> {
-        let tasks: Vec<_> = ids.into_iter().map(|id| runtime::spawn(self.clone().start_shard(id))).collect();
-        let mut started = Vec::with_capacity(tasks.len());
-        for task in tasks {
-            let one = task.done().await.ok_or_else(|| Error::Thread {
-                what: "opening",
-                source: std::io::Error::other("a shard's replay panicked"),
-            })??;
-            self.register(&one.group);
-            started.push(one);
-        }
+        let started = try_join_all(ids.into_iter().map(|id| self.start_shard(id))).await?;
         for one in &started {
             one.group.initialize(&self.others.voters).await?;
         }
@@ -263,13 +254,18 @@ impl ShardOpener {
         Ok(started)
     }
 
-    async fn start_shard(self: Arc<Self>, id: ShardId) -> Result<StartedShard> {
+    /// Asks the peers on the caller's task, so that the wait for them ends if the start is abandoned.
+    async fn start_shard(self: &Arc<Self>, id: ShardId) -> Result<StartedShard> {
         if !self.is_new {
             self.startup.set_stage(id, StartupStage::AskingPeers);
             self.detect_lost_entries(id).await?;
         }
         self.startup.set_stage(id, StartupStage::Loading);
-        let started = self.load_replica(id).await?;
+        let opener = self.clone();
+        let loaded = runtime::spawn(async move { opener.load_replica(id).await }).done().await;
+        let panicked = || Error::Thread { what: "opening", source: std::io::Error::other("a shard's replay panicked") };
+        let started = loaded.ok_or_else(panicked)??;
+        self.register(&started.group);
         self.startup.set_stage(id, StartupStage::Recovering(started.group.clone()));
         Ok(started)
     }

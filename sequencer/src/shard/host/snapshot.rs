@@ -60,7 +60,6 @@ pub(in crate::shard) struct Snapshotter {
     node: NodeId,
     shards: Vec<Arc<Shard>>,
     gate: Arc<CrossShardDeliveryGate>,
-    peers: Vec<NodeId>,
     transport: Option<Arc<dyn Transport>>,
     one_at_a_time: tokio::sync::Mutex<()>,
 }
@@ -106,9 +105,8 @@ impl ConsistentSnapshot {
 
 impl Snapshotter {
     pub(crate) fn new(node: NodeId, shards: Vec<Arc<Shard>>, others: &RemoteReplicas) -> Snapshotter {
-        let peers = others.voters.iter().copied().filter(|voter| *voter != node).collect();
         let (gate, transport) = (others.replicas.effect_gate().clone(), others.transport.clone());
-        Snapshotter { node, shards, gate, peers, transport, one_at_a_time: tokio::sync::Mutex::default() }
+        Snapshotter { node, shards, gate, transport, one_at_a_time: tokio::sync::Mutex::default() }
     }
 
     /// Makes one snapshot attempt: commits on each shard a `Seal` command, which moves its entries to a segment file.
@@ -133,9 +131,10 @@ impl Snapshotter {
     }
 
     async fn broadcast_effect_pause(&self, hold: Hold) {
-        let peers =
-            self.peers.iter().filter_map(|peer| Some(self.transport.as_ref()?.pause_or_resume_effects(*peer, hold)));
-        let peers = join_all(peers);
+        let ask_all = |transport: &Arc<dyn Transport>| {
+            transport.other_nodes().into_iter().map(|peer| transport.pause_or_resume_effects(peer, hold)).collect()
+        };
+        let peers = join_all(self.transport.as_ref().map_or_else(Vec::new, ask_all));
         runtime::within(PAUSE_CONFIRM_TIMEOUT, join(self.gate.apply(hold), peers)).await;
     }
 }

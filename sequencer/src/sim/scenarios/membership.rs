@@ -1,18 +1,21 @@
 //! Membership changes under load and faults. The checks are in `sim/invariants/`.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
-use logstore::id::{NodeId, ReplicaId, ShardId};
+use logstore::id::{NodeId, ReplicaId, ShardId, UserId};
 
 use crate::cluster::plants::{PLANTED, Plant};
 use crate::cluster::{Change, ChangeRefused, ChangeStage, MediaDisposition, NodeState};
 use crate::runtime::Simulation;
 use crate::sim::changes::{Faults, Operator, RunTotals};
+use crate::sim::clients::execute_with_retries;
 use crate::sim::cluster::Cluster;
 use crate::sim::faults::FaultTarget;
 use crate::sim::members::{ALL_SHARDS, call_on};
 use crate::sim::{PrintSeedOnPanic, seeds};
+use crate::{Command, Outcome, Sequencer};
 
 /// Grows a cluster of one to four nodes, and then makes every other kind of change. None of the first two nodes remains.
 async fn make_every_change(faults: Faults) -> RunTotals {
@@ -195,6 +198,33 @@ fn a_removal_that_would_lose_the_quorum_is_refused_and_changes_nothing() {
         assert_eq!(operator.cluster.newest_map(), before);
         operator.cluster.power_on(NodeId(3));
         operator.finish(&[1, 2, 3]).await
+    });
+}
+
+#[test]
+fn an_erasure_seals_the_meta_shard_and_its_map_is_then_read_from_segments() {
+    for_seeds(1, "an_erasure_seals_the_meta_shard", || async {
+        let mut operator = Operator::start(3, 1, Faults::None).await;
+        let erase = Command::Erase { user: UserId(99) };
+        let erased = execute_with_retries(&operator.cluster.open, |node| node.shards()[0].clone(), erase).await;
+        assert!(!matches!(erased, Outcome::Refused(_)), "{erased:?}");
+        let is_complete = |node: &Arc<Sequencer>| {
+            let is_sealed = node.membership.as_ref().unwrap().meta_shard().unwrap().core.sealing().published() >= 2;
+            is_sealed && node.shards()[0].read(|state, _| state.erasures().list().is_empty())
+        };
+        Simulation::sleep(Duration::from_secs(1)).await;
+        operator
+            .wait_until(NodeId(1), "the erasure is complete", |cluster| cluster.open.all().iter().all(is_complete))
+            .await;
+
+        let before = operator.cluster.newest_map();
+        (1..=3).for_each(|node| operator.cluster.power_off(NodeId(node)));
+        (1..=3).for_each(|node| operator.cluster.power_on(NodeId(node)));
+        operator.wait_until(NodeId(1), "the map is loaded", |cluster| cluster.newest_map().is_some()).await;
+        assert_eq!(operator.cluster.newest_map(), before);
+        // The entries that wrote the map are purged, so this node gets the meta shard as segments.
+        operator.add(4).await;
+        operator.finish(&[1, 2, 3, 4]).await
     });
 }
 

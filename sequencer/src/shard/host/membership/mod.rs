@@ -32,7 +32,7 @@ use super::opening::ShardOpener;
 use crate::cluster::ClusterMap;
 use crate::raft::clock::ClusterClock;
 use crate::raft::transport::Transport;
-use crate::rpc::PeerDirectory;
+use crate::rpc::{NodeLevel, PeerDirectory};
 use crate::runtime::{self, Task};
 use crate::shard::{Sequencer, Shard};
 
@@ -47,6 +47,8 @@ pub(crate) struct MemberIdentity {
     pub(crate) cluster: HistoryId,
     /// The id of this node's replica in every shard.
     pub(crate) replica: ReplicaId,
+    /// The format level of the data directory. It rises before that of the shards.
+    pub(crate) level: NodeLevel,
     pub(crate) peers: PeerDirectory,
     /// This node's address, if it is no longer the one that its peers know.
     pub(crate) new_address: Option<String>,

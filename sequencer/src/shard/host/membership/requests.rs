@@ -95,13 +95,14 @@ impl Membership {
 
     async fn meta_shard_for_changes(&self) -> Result<&Arc<Shard>, ChangeRefused> {
         let first = &self.data_shards.get().ok_or(ChangeRefused::Unavailable)?[0];
-        if first.level() < Level::FIFTH {
-            first.read_barrier().await.map_err(|_| ChangeRefused::Unavailable)?;
-        }
-        if first.level() < Level::FIFTH {
+        // Peers raise this node's level before they send it an entry of a higher one.
+        if self.identity.level.get().max(first.level()) < Level::FIFTH {
             return Err(ChangeRefused::NeedsUpgrade);
         }
-        runtime::within(FIRST_MAP_TIMEOUT, self.until(|| self.meta_shard())).await.ok_or(ChangeRefused::Unavailable)
+        let meta = runtime::within(FIRST_MAP_TIMEOUT, self.until(|| self.meta_shard())).await;
+        meta.ok_or_else(|| {
+            if first.level() < Level::FIFTH { ChangeRefused::NeedsUpgrade } else { ChangeRefused::Unavailable }
+        })
     }
 
     /// Asks every node of the map for its condition.
