@@ -13,7 +13,9 @@
 //! - The old journal is removed only after all its entries are in segments.
 
 use std::fs::File;
+use std::net::{TcpStream, ToSocketAddrs};
 use std::path::Path;
+use std::time::Duration;
 
 use logstore::id::{HistoryId, ShardId};
 use logstore::io::{private, volume};
@@ -29,12 +31,13 @@ use super::data_dir::{
     DataDir, DataDirError, HeldDataDir, Identity, io, new_history, owner_of_this_process, write_synced,
 };
 use super::error::{StartError, from_sequencer};
+use super::membership::CachedPeers;
 use crate::config::Config;
 
 const RECOVERY_FILE: &str = "recovery.toml";
 const RECOVERY_FILE_BYTES_MAX: u64 = 64 << 10;
-/// The file in which a node remembers the current members of its cluster.
-const PEERS_FILE: &str = "peers.toml";
+/// Timeout for the connection that tests whether another node still runs.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A stopped node of a cluster that has lost its majority. No node can start in its directory while this value exists.
 #[derive(Debug)]
@@ -75,6 +78,16 @@ impl Survivor {
         self.config.data_dir.join(RECOVERY_FILE).exists()
     }
 
+    /// Returns the other nodes whose addresses still accept connections. They may be running.
+    pub fn listening_peers(&self) -> Result<Vec<ClusterNode>, StartError> {
+        let (dir, identity) = (&self.config.data_dir, self.identity());
+        let nodes = match CachedPeers::read(dir, identity.history)? {
+            Some(cached) => cached.list.nodes,
+            None => ClusterFile::read(dir)?.map(|file| file.nodes).unwrap_or_default(),
+        };
+        Ok(nodes.into_iter().filter(|one| one.node != identity.node && is_listening(&one.address)).collect())
+    }
+
     /// Rehearses the recovery in memory, and reports where the logs end and what would be repaired. Reads files.
     pub fn inspect(&self) -> Result<SurvivorReport, StartError> {
         let dir = &self.config.data_dir;
@@ -105,10 +118,16 @@ impl Survivor {
         file.write(dir)?;
         let restored_from = if old.history == history { old.restored_from } else { Some(old.history) };
         lock.write_identity(&Identity { history, key: Some(key), restored_from, ..old })?;
-        remove_file(&dir.join(RECOVERY_FILE))?;
+        let marker = dir.join(RECOVERY_FILE);
+        std::fs::remove_file(&marker).map_err(io("remove", &marker))?;
         sync_dir(dir)?;
         Ok(file)
     }
+}
+
+fn is_listening(address: &str) -> bool {
+    let mut resolved = address.to_socket_addrs().into_iter().flatten();
+    resolved.any(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok())
 }
 
 /// Refuses a data directory whose recovery was interrupted.
@@ -138,13 +157,12 @@ fn load_or_create_recovery_file(dir: &Path) -> Result<(HistoryId, u128), StartEr
     parsed.ok_or_else(|| StartError::new(format!("cannot parse {}", path.display()), remedy))
 }
 
-/// Removes the journal, the cluster map, the list of peers, and the state stores, which may hold erased text.
+/// Removes the journal, the cluster map, and the state stores, which may hold erased text.
 fn remove_old_cluster_state(dir: &Path) -> Result<(), DataDirError> {
     let (segments, journal) = (dir.join("segments"), dir.join("journal"));
     for path in [journal.clone(), dir.join("store"), segments.join(format!("{:05}", ShardId::META.0))] {
         volume::clear(&path).map_err(io("remove", &path))?;
     }
-    remove_file(&dir.join(PEERS_FILE))?;
     private::create_dir_all(&journal).map_err(io("create", &journal))?;
     [segments.as_path(), journal.as_path(), dir].into_iter().try_for_each(sync_dir)
 }
@@ -153,13 +171,6 @@ fn create_journal(config: &Config, identity: &Identity, shards: &NewHistory) -> 
     let options = logstore::JournalOptions { salt_seed: rand::random(), ..config.journal_options() };
     let created = bootstrap::plant(&logstore::io::real(&config.data_dir), options, identity.node, &shards.planted);
     created.map_err(|error| from_sequencer(error, &config.data_dir))
-}
-
-fn remove_file(path: &Path) -> Result<(), DataDirError> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(io("remove", path)(error)),
-        _ => Ok(()),
-    }
 }
 
 fn sync_dir(dir: &Path) -> Result<(), DataDirError> {

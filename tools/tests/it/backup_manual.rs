@@ -101,7 +101,7 @@ fn a_cluster_is_backed_up_while_a_node_leaves_and_restored_to_three_nodes() {
     ["data-1", "data-3"].into_iter().for_each(|dir| operator.kill_node(dir));
 
     operator.follow(PAGE, &["A cluster", "Restore to a cluster"]);
-    operator.wait_for_voters(&[1, 2, 3]);
+    operator.wait_for_three_voters();
     assert_eq!(operator.download("data-3", &media), "quack", "node 1 serves the files of the former node 3");
     operator.send("data-3", "three");
     assert_eq!(operator.texts("data-2"), ["one", "two", "three"]);

@@ -25,11 +25,14 @@ fn one_survivor_becomes_a_new_cluster_that_others_join_and_old_nodes_cannot_ente
     operator.send("data-1", "one");
     assert_eq!(operator.texts("data-2"), ["one"]);
     assert_fails(&mut operator, &recover(CONFIRMATION), "is in use");
-    (1..=3).for_each(|node| operator.kill_node(&format!("data-{node}")));
+    ["data-2", "data-3"].into_iter().for_each(|dir| operator.kill_node(dir));
+    assert!(operator.follow(PAGE, &["Choose a survivor"]).contains("WARNING: node 1 seems to be running"));
+    operator.kill_node("data-1");
 
     let before = snapshot(&operator.path("data-2"));
     let rehearsal = operator.follow(PAGE, &["Choose a survivor"]);
     assert!(rehearsal.contains("1,2,3") && rehearsal.contains("even if it was acknowledged"), "{rehearsal}");
+    assert!(!rehearsal.contains("WARNING"), "{rehearsal}");
     assert_fails(&mut operator, &recover("yes"), "nothing was changed");
     assert!(snapshot(&operator.path("data-2")) == before, "neither a dry run nor a refusal changes the directory");
 
@@ -45,7 +48,7 @@ fn one_survivor_becomes_a_new_cluster_that_others_join_and_old_nodes_cannot_ente
     operator.wait_for_node(2);
     assert_fails(&mut operator, "skein server --config node-1.toml", "cluster");
     operator.follow(PAGE, &["Add nodes"]);
-    operator.wait_for_voters(&[1, 2, 3]);
+    operator.wait_for_three_voters();
     assert_eq!(operator.download("data-1", &media), "quack");
     operator.kill_node("data-2");
     operator.wait_for_node(1);

@@ -73,6 +73,12 @@ pub fn run(args: Args, printer: &mut Printer) -> Outcome {
         return Ok(());
     }
     eprintln!("{}", describe_consequences(node, &report));
+    for peer in survivor.listening_peers()? {
+        let (node, address) = (peer.node, escape_controls(&peer.address));
+        eprintln!(
+            "WARNING: node {node} seems to be running at {address}. If a majority can still run, do not recover."
+        );
+    }
     if args.dry_run {
         return Ok(());
     }

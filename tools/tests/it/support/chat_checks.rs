@@ -19,12 +19,10 @@ impl Operator {
         self.retry(&format!("skein health --data-dir data-{node} --server 127.0.0.1:75{node}0"));
     }
 
-    /// Waits until the manual's cluster has exactly these nodes, and no replica is being added or removed.
-    pub fn wait_for_voters(&mut self, nodes: &[usize]) {
-        for node in nodes {
-            self.wait_for_node(*node);
-            self.retry(&format!("skein cluster transfer --shard 0 --to {node} --data-dir data-{node}"));
-        }
+    /// Waits until all three nodes of the manual's cluster have caught up and vote.
+    pub fn wait_for_three_voters(&mut self) {
+        (1..=3).for_each(|node| self.wait_for_node(node));
+        self.run("skein cluster status --wait --data-dir data-1");
     }
 
     pub fn create_users(&mut self, data_dir: &str, names: &[&str]) {
