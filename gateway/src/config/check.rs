@@ -39,7 +39,14 @@ impl Config {
         require(gateway || self.core.listen.is_some(), "core.listen", || {
             "a core node without the gateway role needs an address for gateways to connect to".into()
         })?;
-        require(core || !self.gateway.cores.is_empty(), "gateway.cores", || {
+        let hosts = &self.gateway.core_hosts;
+        require(hosts.iter().all(|host| super::ipconf::is_host_and_port(host)), "gateway.core_hosts", || {
+            "expected HOST:PORT, such as \"node1.example.org:7403\"".into()
+        })?;
+        require(hosts.is_empty() || !core && self.has_cluster_tls(), "gateway.core_hosts", || {
+            "applies only to a standalone gateway with cluster.tls".into()
+        })?;
+        require(core || !self.gateway.cores.is_empty() || !hosts.is_empty(), "gateway.cores", || {
             "a standalone gateway needs the addresses of core nodes: --core ADDR,ADDR".into()
         })?;
         require(!core || self.gateway.cores.is_empty(), "gateway.cores", || {

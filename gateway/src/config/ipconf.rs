@@ -54,7 +54,7 @@ impl IpConfConfig {
     }
 }
 
-fn is_host_and_port(text: &str) -> bool {
+pub(super) fn is_host_and_port(text: &str) -> bool {
     let is_complete =
         |address: Authority| !address.host().is_empty() && address.port_u16().is_some_and(|port| port > 0);
     !text.contains('@') && text.parse::<Authority>().is_ok_and(is_complete)

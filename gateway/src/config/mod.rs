@@ -209,6 +209,16 @@ pub struct GatewayConfig {
     /// Addresses of the core nodes. The gateway receives deliveries from one core node at a time, and fails over to the
     /// next.
     pub cores: Vec<SocketAddr>,
+    /// Further core nodes, as `HOST:PORT`. The host is resolved at every connection, and must be in the node's
+    /// certificate.
+    pub core_hosts: Vec<String>,
+}
+
+impl GatewayConfig {
+    /// Lists all configured core nodes, for messages.
+    pub fn describe_cores(&self) -> String {
+        self.cores.iter().map(ToString::to_string).chain(self.core_hosts.clone()).collect::<Vec<_>>().join(", ")
+    }
 }
 
 /// The `[journal]` configuration section.
@@ -390,7 +400,7 @@ impl Default for Config {
                 tls: ClusterTlsConfig::default(),
             },
             core: CoreConfig { listen: None },
-            gateway: GatewayConfig { cores: Vec::new() },
+            gateway: GatewayConfig { cores: Vec::new(), core_hosts: Vec::new() },
             ipconf: IpConfConfig::default(),
             journal: JournalConfig {
                 file_bytes: Size(journal.file_bytes),

@@ -117,7 +117,18 @@ impl ClusterCa {
     /// Like `issue`, but for standalone gateways. Core nodes accept this certificate from a gateway, but never as the
     /// certificate of a cluster node.
     pub fn issue_gateway(&self, lifetime: Duration, now: SystemTime, out: &Path) -> Result<NodeFiles, CaError> {
-        self.issue_certificate_for_hosts(PeerTls::GATEWAY_NAME.into(), &[], lifetime, now, out)
+        self.issue_gateway_for_hosts(&[], lifetime, now, out)
+    }
+
+    /// Like `issue_gateway`, but the certificate can also be presented to clients that connect to one of `hosts`.
+    pub fn issue_gateway_for_hosts(
+        &self,
+        hosts: &[String],
+        lifetime: Duration,
+        now: SystemTime,
+        out: &Path,
+    ) -> Result<NodeFiles, CaError> {
+        self.issue_certificate_for_hosts(PeerTls::GATEWAY_NAME.into(), hosts, lifetime, now, out)
     }
 
     fn issue_certificate_for_hosts(

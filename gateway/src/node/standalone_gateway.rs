@@ -19,6 +19,7 @@ use super::http_server::HttpServer;
 use super::port::Port;
 use super::reload::Reloader;
 use crate::backend::Core;
+use crate::backend::link::CoreAddress;
 use crate::backend::remote::{RemoteCore, UpstreamCoreNode};
 use crate::config::{Config, MemoryPlan};
 use crate::edge::http::{GatewayStatus, MemoryStatus, ProbeShardsFn, ShardProbe, StatusPage, StatusQuery};
@@ -63,11 +64,13 @@ impl GatewayNode {
         let status = move |_: StatusQuery| StatusPage::Gateway(status(&words, began, shown.get()));
         let http_server = HttpServer::open(&config, &certificates, Arc::new(status))?;
         let http_addr = http_server.addr;
-        let addresses = config.gateway.cores.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let addresses = config.gateway.describe_cores();
         let any_core = format!("a core node to answer (tried {addresses})");
         http_server.readiness.wait_for(&any_core);
         let failed = |why: &str| http_server.readiness.wait_for(format!("{any_core}; {why}"));
-        let cores = RemoteCore::<Gateway>::find(config.gateway.cores.clone(), peer_tls, client_addr, failed).await;
+        let named = config.gateway.core_hosts.iter().cloned().map(CoreAddress::NamedSeed);
+        let seeds = config.gateway.cores.iter().copied().map(CoreAddress::Seed).chain(named).collect();
+        let cores = RemoteCore::<Gateway>::find(seeds, peer_tls, client_addr, failed).await;
         let followed = Arc::downgrade(&cores);
         http_server.readiness.explain_by(move || match followed.upgrade()?.followed() {
             UpstreamCoreNode::Core(..) => None,

@@ -17,6 +17,8 @@ use crate::backend::local::core_addresses;
 pub(crate) enum CoreAddress {
     /// An address from the gateway's configuration.
     Seed(SocketAddr),
+    /// A `host:port` from the gateway's configuration.
+    NamedSeed(String),
     /// The `host:port` that a node has published in the cluster.
     Published(NodeId, String),
 }
@@ -25,7 +27,7 @@ impl CoreAddress {
     /// The id of the node at this address, if it is known without connecting.
     pub(crate) fn node(&self) -> Option<NodeId> {
         match self {
-            CoreAddress::Seed(_) => None,
+            CoreAddress::Seed(_) | CoreAddress::NamedSeed(_) => None,
             CoreAddress::Published(node, _) => Some(*node),
         }
     }
@@ -34,7 +36,7 @@ impl CoreAddress {
     pub(super) async fn resolve(&self, has_tls: bool) -> Result<Vec<SocketAddr>, Status> {
         let address = match self {
             CoreAddress::Seed(address) => return Ok(vec![*address]),
-            CoreAddress::Published(_, address) => address,
+            CoreAddress::NamedSeed(address) | CoreAddress::Published(_, address) => address,
         };
         let found = tokio::net::lookup_host(address.as_str()).await;
         let found = found.map_err(|error| Status::unavailable(format!("cannot resolve {address}: {error}")))?;
@@ -45,6 +47,9 @@ impl CoreAddress {
     pub(super) fn certificate_name(&self) -> String {
         match self {
             CoreAddress::Seed(address) => address.ip().to_string(),
+            CoreAddress::NamedSeed(address) => {
+                address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host).trim_matches(['[', ']']).to_owned()
+            }
             CoreAddress::Published(node, _) => PeerTls::name_of(*node),
         }
     }
@@ -54,7 +59,7 @@ impl fmt::Display for CoreAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             CoreAddress::Seed(address) => write!(f, "{address}"),
-            CoreAddress::Published(_, address) => f.write_str(address),
+            CoreAddress::NamedSeed(address) | CoreAddress::Published(_, address) => f.write_str(address),
         }
     }
 }

@@ -2,8 +2,6 @@
 //!
 //! Invariant: the seeds are never forgotten, because the published addresses may be unreachable from this gateway.
 
-use std::net::SocketAddr;
-
 use rand::seq::SliceRandom;
 
 use crate::backend::link::CoreAddress;
@@ -11,12 +9,12 @@ use crate::backend::link::CoreAddress;
 /// The core nodes that a gateway knows.
 #[derive(Clone)]
 pub(super) struct KnownCores {
-    seeds: Vec<SocketAddr>,
+    seeds: Vec<CoreAddress>,
     published: Vec<CoreAddress>,
 }
 
 impl KnownCores {
-    pub(super) fn new(seeds: Vec<SocketAddr>) -> KnownCores {
+    pub(super) fn new(seeds: Vec<CoreAddress>) -> KnownCores {
         KnownCores { seeds, published: Vec::new() }
     }
 
@@ -32,7 +30,7 @@ impl KnownCores {
     pub(super) fn candidates(&self, left: Option<&CoreAddress>) -> Vec<CoreAddress> {
         let is_same = |one: &CoreAddress, other: &CoreAddress| one.to_string() == other.to_string();
         let mut all = self.published.clone();
-        let seeds = self.seeds.iter().copied().map(CoreAddress::Seed);
+        let seeds = self.seeds.iter().cloned();
         all.extend(seeds.filter(|seed| !self.published.iter().any(|core| is_same(core, seed))));
         all.shuffle(&mut rand::rng());
         all.sort_by_key(|core| (left.is_some_and(|left| is_same(core, left)), core.node().is_none()));
@@ -48,12 +46,12 @@ mod tests {
 
     #[test]
     fn current_nodes_are_tried_before_seeds_and_the_core_just_left_is_tried_last() {
-        let seeds = ["127.0.0.1:1", "127.0.0.1:2"].map(|seed| seed.parse().unwrap());
+        let seeds = ["127.0.0.1:1", "127.0.0.1:2"].map(|seed| CoreAddress::Seed(seed.parse().unwrap()));
         let published = |node: u64| CoreAddress::Published(NodeId(node), format!("127.0.0.1:{node}"));
         let mut known = KnownCores::new(seeds.to_vec());
         known.learn(vec![published(2), published(4)]);
         known.learn(Vec::new());
-        let order = known.candidates(Some(&CoreAddress::Seed(seeds[1])));
-        assert_eq!(order, [published(4), CoreAddress::Seed(seeds[0]), published(2)]);
+        let order = known.candidates(Some(&seeds[1]));
+        assert_eq!(order, [published(4), seeds[0].clone(), published(2)]);
     }
 }

@@ -78,7 +78,7 @@ impl<G: GatewayHandle> RemoteCore<G> {
     /// Waits until one of `seeds` responds with the cluster's history id and shards. `listen` is the gateway's client
     /// address. `failed` is called with the error each time all core nodes have been tried without success.
     pub(crate) async fn find(
-        seeds: Vec<SocketAddr>,
+        seeds: Vec<CoreAddress>,
         tls: Option<PeerTls>,
         listen: SocketAddr,
         failed: impl Fn(&str),

@@ -11,7 +11,6 @@
 //!   messages are then refused, and their connection resends them in order.
 //! - If the link to a core node is lost, each client connection also resends its unanswered messages, in order.
 
-use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -40,7 +39,7 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
 /// The routing table, and the links to leaders.
 pub(super) struct Routes {
-    seeds: Vec<SocketAddr>,
+    seeds: Vec<CoreAddress>,
     tls: Option<PeerTls>,
     history: HistoryId,
     followed: watch::Receiver<Option<Arc<CoreLink>>>,
@@ -80,7 +79,7 @@ impl Routes {
     /// Creates a router for the cluster of the core nodes at `seeds`. It uses only nodes whose history id is `history`.
     /// The fallback route is `followed`, the link that carries live deliveries.
     pub(super) fn new(
-        seeds: Vec<SocketAddr>,
+        seeds: Vec<CoreAddress>,
         tls: Option<PeerTls>,
         history: HistoryId,
         followed: watch::Receiver<Option<Arc<CoreLink>>>,
@@ -188,7 +187,7 @@ impl Routes {
     async fn open(&self, node: NodeId) -> Option<(Arc<CoreLink>, LiveStream)> {
         let mut cores = self.followed.borrow().as_ref().map(|followed| followed.cores()).unwrap_or_default();
         cores.retain(|core| core.node() == Some(node));
-        cores.extend(self.seeds.iter().copied().map(CoreAddress::Seed));
+        cores.extend(self.seeds.iter().cloned());
         for core in &cores {
             let Ok((channel, greeted)) = handshake(core, self.tls.as_ref()).await else { continue };
             if (greeted.node, greeted.history) == (node, self.history) && !greeted.is_leaving {
