@@ -1,4 +1,4 @@
-//! `skein config`: checks and prints the configuration, and creates keys.
+//! `skein config`: checks and prints the configuration, and creates keys and the files of a deployment.
 
 use std::path::PathBuf;
 
@@ -7,8 +7,10 @@ use clap::{Args as ClapArgs, Subcommand};
 use gateway::config::{Config, MemoryPlan, Sources, keys_of, load};
 
 use crate::common::exit::Outcome;
-use crate::common::output::{Format, Globals};
+use crate::common::output::{Format, Globals, Printer};
 pub use crate::common::variables::environment;
+
+mod prepare;
 
 /// A configuration file that documents every key and its default.
 pub const COMMENTED: &str = include_str!("../../skein.toml");
@@ -40,6 +42,15 @@ Examples:
     /// Create the keys that a node needs without --dev; existing keys are kept
     #[command(after_help = "Examples:\n  skein config init-keys --data-dir /var/lib/skein")]
     InitKeys(InitKeysArgs),
+    /// Create the keys, certificates and configuration files of all nodes and gateways
+    #[command(after_help = "\
+Examples:
+  skein config prepare --out skein-files --hosts chat.example.org
+  skein config prepare --out skein-files --hosts 10.0.0.1,10.0.0.2,10.0.0.3 --public-host chat.example.org
+
+Copy each node's directory to its machine. For a cluster, run `skein cluster init` on node 1. Then start the
+nodes. See docs/operations/install.md for all steps.")]
+    Prepare(prepare::Args),
 }
 
 /// Sources of a node's configuration, besides the environment.
@@ -117,6 +128,7 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
         Command::Check(sources) => check_config(&sources, globals),
         Command::Print(args) => print_config(&args, globals),
         Command::InitKeys(args) => init_keys(&args, globals),
+        Command::Prepare(args) => prepare::run(&args, &mut Printer::new(globals)),
     }
 }
 

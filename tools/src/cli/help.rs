@@ -7,7 +7,7 @@ use clap::Command;
 
 /// The heading of each group and its commands, in display order.
 const COMMAND_GROUPS: [(&str, &str); 5] = [
-    ("Run", "server config check debug demo dev"),
+    ("Run", "server config check debug demo dev completions man"),
     (
         "Chat",
         "register login logout whoami profiles send tail chat history conversations message media avatar group friend \

@@ -16,6 +16,7 @@ use crate::common::open_files;
 
 mod logging;
 mod reload;
+mod systemd;
 #[cfg(feature = "otlp")]
 mod traces;
 mod web_client;
@@ -130,10 +131,12 @@ async fn serve(config: Config, around_damage: bool, hangups: Hangups) -> Result<
     tokio::spawn(hangups.serve(node.reloader()));
     let describe = if around_damage { read_only_start_message } else { start_message };
     eprintln!("{}", describe(&node, &config));
+    systemd::report_ready();
     let is_removed = tokio::select! {
         () = signals.next() => false,
         () = node.until_removed() => true,
     };
+    systemd::report_stopping();
     if is_removed {
         node.leave().await?;
         tracing::info!("stopped: this node has been removed from the cluster, and has deleted its replicas");
@@ -150,7 +153,7 @@ async fn serve(config: Config, around_damage: bool, hangups: Hangups) -> Result<
 /// Runs a standalone gateway.
 async fn serve_standalone_gateway(config: Config, hangups: Hangups) -> Result<(), Failure> {
     let mut signals = ShutdownSignals::new()?;
-    let cores = config.gateway.cores.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    let cores = config.gateway.describe_cores();
     tracing::info!(cores, "starting a standalone gateway; it accepts clients once a core node answers");
     let gateway = tokio::select! {
         gateway = GatewayNode::start(config.clone()) => gateway?,
@@ -158,7 +161,9 @@ async fn serve_standalone_gateway(config: Config, hangups: Hangups) -> Result<()
     };
     tokio::spawn(hangups.serve(gateway.reloader()));
     eprintln!("{}", gateway_start_message(&gateway, &config, &cores));
+    systemd::report_ready();
     signals.next().await;
+    systemd::report_stopping();
     tracing::info!("draining: refusing new connections and finishing requests in progress");
     tokio::select! {
         () = gateway.drain() => tracing::info!("stopped"),

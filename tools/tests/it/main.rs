@@ -29,6 +29,7 @@ mod external_login;
 mod format_v1;
 mod full_disk;
 mod input_encodings;
+mod installation;
 mod ipconf;
 mod live_import;
 mod live_import_interrupted;

@@ -1,17 +1,17 @@
-//! The `skein` binary: the server, and the command-line tools for operators and users.
+//! The code of the `skein` binary: the server, and the command-line tools for operators and users. It is not an API.
 //!
-//! The commands are in [`cli`] (run, use and administer a server), [`data`] (backup, export, import and inspection) and
-//! [`lab`] (demos, benchmarks and fault injection). All three modules build on [`common`], and none of them imports the
+//! The commands are in `cli` (run, use and administer a server), `data` (backup, export, import and inspection) and
+//! `lab` (demos, benchmarks and fault injection). All three modules build on `common`, and none of them imports the
 //! other two.
 //!
-//! JSON and tables go to stdout, messages to stderr. Exit codes are in [`exit`].
+//! JSON and tables go to stdout, messages to stderr. Exit codes are in `common::exit`.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use cli::{admin, cluster, config, diagnostics, help, push, server, user};
+use cli::{admin, cluster, config, diagnostics, documentation, help, push, server, user};
 use common::{exit, open_files, output, variables};
 use data::{backup, export, import, log};
 use lab::{bench, demo, dev, replay, torture};
@@ -92,15 +92,20 @@ enum Command {
     Backup(backup::Args),
     /// Import an export into a new data directory or a running cluster
     Import(import::Args),
+    /// Print a script that completes commands in a shell
+    Completions(documentation::CompletionsArgs),
+    /// Write the manual pages
+    Man(documentation::ManArgs),
     #[command(flatten)]
     User(user::Command),
 }
 
-fn main() -> std::process::ExitCode {
+/// Runs the command on this process's command line. `version` is the text for `--version`.
+pub fn run(version: &'static str) -> std::process::ExitCode {
     // Install the crypto provider before any use of TLS. `ring` is the only provider in this build.
     let _ = rustls::crypto::ring::default_provider().install_default();
     open_files::raise_limit();
-    let matches = variables::without_unusable(command()).get_matches();
+    let matches = variables::without_unusable(command().version(version)).get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let globals = cli.globals;
     let is_local = matches!(
@@ -143,6 +148,8 @@ fn main() -> std::process::ExitCode {
         Command::Export(args) => export::run(args, &globals),
         Command::Backup(args) => backup::run(args, &globals),
         Command::Import(args) => import::run(args, &globals),
+        Command::Completions(args) => documentation::print_completions(&args, command(), &globals),
+        Command::Man(args) => documentation::write_man_pages(&args, command()),
         Command::User(command) => user::run(command, &globals),
     })
 }

@@ -1,0 +1,35 @@
+//! Reports the server's state to systemd, for units with `Type=notify`. Does nothing without `NOTIFY_SOCKET`.
+
+use sd_notify::NotifyState;
+use tokio::time::{MissedTickBehavior, interval};
+
+/// Keep-alive messages per watchdog period, so that a late one does not get the process killed.
+const KEEP_ALIVES_PER_PERIOD: u32 = 3;
+
+/// Reports that the process accepts clients, and starts to feed the unit's watchdog, if it has one.
+///
+/// The keep-alive messages come from the runtime that serves clients, so they stop if it hangs. They do not depend on
+/// the shards: a restart cannot bring back a missing majority.
+pub fn report_ready() {
+    notify(NotifyState::Ready);
+    let Some(period) = sd_notify::watchdog_enabled().filter(|period| !period.is_zero()) else { return };
+    tokio::spawn(async move {
+        let mut ticks = interval(period / KEEP_ALIVES_PER_PERIOD);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            notify(NotifyState::Watchdog);
+        }
+    });
+}
+
+/// Reports that a graceful shutdown has begun.
+pub fn report_stopping() {
+    notify(NotifyState::Stopping);
+}
+
+fn notify(state: NotifyState<'_>) {
+    if let Err(error) = sd_notify::notify(&[state]) {
+        tracing::warn!(%error, "cannot notify systemd through NOTIFY_SOCKET");
+    }
+}

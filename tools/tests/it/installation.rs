@@ -1,0 +1,49 @@
+//! The commands that installations rely on. `.ci/checks/install` tests the package and the container files.
+
+use crate::support::manual::Operator;
+
+#[test]
+fn the_version_names_the_commit() {
+    let version = Operator::new().run("skein --version");
+    let commit = version.strip_prefix(concat!("skein ", env!("CARGO_PKG_VERSION"), " (")).unwrap();
+    let commit = commit.strip_suffix(")\n").unwrap();
+    let mut git = std::process::Command::new("git");
+    git.current_dir(env!("CARGO_MANIFEST_DIR"));
+    let mut git_succeeds = |args: &[&str]| git.args(args).output().is_ok_and(|output| output.status.success());
+    let is_checkout = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../.git").exists();
+    assert_eq!(git_succeeds(&["merge-base", "--is-ancestor", commit, "HEAD"]), is_checkout, "{version}");
+}
+
+#[test]
+fn bash_completes_subcommands_and_every_command_has_a_manual_page() {
+    let mut operator = Operator::new();
+    let completed = operator.run(
+        "set +eu; source <(skein completions bash)
+         COMP_WORDS=(skein backup re) COMP_CWORD=2; _skein skein re backup; echo \"${COMPREPLY[*]}\"",
+    );
+    assert_eq!(completed, "restore\n");
+    let page = operator.run("skein man --out man; test -s man/skein.1; cat man/skein-backup-restore.1");
+    assert!(page.contains("\\-\\-cluster\\-config") && page.contains(".SH NOTES\n.nf\nExamples:"), "{page}");
+}
+
+#[test]
+fn prepared_files_pass_the_configuration_check_and_bad_hosts_create_nothing() {
+    let mut operator = Operator::new();
+    for (hosts, cause) in [
+        ("a.example,A.example", "twice"),
+        ("a.example:7400", "without a port"),
+        ("0.0.0.0", "can connect to"),
+        ("a,b,c,d,e,f,g,h,i,j", "the maximum is 9"),
+    ] {
+        let (has_succeeded, output) = operator.try_run(&format!("skein config prepare --out files --hosts {hosts}"));
+        assert!(!has_succeeded && output.contains(cause) && !operator.path("files").exists(), "{hosts}: {output}");
+    }
+    let prepare = "skein config prepare --out files --hosts 127.0.0.1,::1,localhost --shards 2 \
+                   --config-dir 'files/{name}' --data-dir 'data \"{name}\"'";
+    operator.run(prepare);
+    operator
+        .run("for name in node-1 node-2 node-3 gateway; do skein config check --config files/$name/skein.toml; done");
+    operator.run("cmp files/node-{1,3}/token.pem; test ! -e files/gateway/token.pem");
+    assert_eq!(operator.run("find files -perm /077"), "");
+    assert!(operator.try_run(prepare).1.contains("will not be overwritten"));
+}
