@@ -1,0 +1,26 @@
+# Build from the repository's root:
+#
+#   docker build -f tools/deploy/docker/Dockerfile --build-arg SKEIN_COMMIT=$(git rev-parse --short=12 HEAD) -t skein:0.1.0 .
+FROM rust:1.95-slim-bookworm AS build
+WORKDIR /src
+COPY . .
+ARG SKEIN_COMMIT=unknown
+RUN cargo build --release --locked
+
+FROM debian:bookworm-slim
+# The image should get the distribution's current root certificates, so their version is not pinned.
+# hadolint ignore=DL3008
+RUN apt-get update \
+    && apt-get install -y --no-install-recommends ca-certificates \
+    && rm -rf /var/lib/apt/lists/*
+RUN useradd --uid 7400 --user-group --home-dir /var/lib/skein --shell /usr/sbin/nologin skein \
+    && install -d -o skein -g skein -m 700 /var/lib/skein
+COPY --from=build /src/target/release/skein /usr/local/bin/skein
+COPY tools/deploy/docker/skein-entrypoint /usr/local/bin/skein-entrypoint
+USER 7400:7400
+WORKDIR /var/lib/skein
+ENV SKEIN_DATA_DIR=/var/lib/skein/data
+# Clients, HTTP, other nodes, gateways, and metrics.
+EXPOSE 7400 7401 7402 7403 7404
+ENTRYPOINT ["skein-entrypoint"]
+CMD ["server", "--config", "/etc/skein/skein.toml"]

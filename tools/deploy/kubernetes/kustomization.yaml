@@ -1,0 +1,20 @@
+# Three nodes and two gateways, for Kubernetes 1.28 or later. See docs/operations/containers.md.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources:
+  - nodes.yaml
+  - gateways.yaml
+images:
+  # Set newName to the image in your registry.
+  - name: skein
+    newTag: 0.1.0
+configMapGenerator:
+  - name: skein-settings
+    literals:
+      # Remove this once the cluster has formed. Otherwise node 1, after losing its volume, waits to form a new cluster.
+      - BOOTSTRAP_NODES=3
+      # Probes and Prometheus reach this unencrypted port. No Service exposes it outside the cluster.
+      - SKEIN_ADMIN_LISTEN=0.0.0.0:7404
+      - SKEIN_TLS__ALLOW_PLAIN_TCP_ON_PUBLIC_ADDRESSES=true
+      # Clients cannot reach a node's own media directory. To allow attachments, configure an S3 store.
+      - SKEIN_MEDIA__STORE=off

@@ -1,0 +1,109 @@
+# Gives each node its host name, such as skein-1.skein-nodes.
+apiVersion: v1
+kind: Service
+metadata:
+  name: skein-nodes
+spec:
+  clusterIP: None
+  # The nodes must find each other before any of them is ready.
+  publishNotReadyAddresses: true
+  selector: { app.kubernetes.io/name: skein, app.kubernetes.io/component: node }
+  ports:
+    - { name: cluster, port: 7402 }
+    - { name: core, port: 7403 }
+    - { name: admin, port: 7404 }
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: skein
+spec:
+  serviceName: skein-nodes
+  replicas: 3
+  # Pod skein-N is node N.
+  ordinals: { start: 1 }
+  # No node becomes ready without a majority, so they must start together.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: { app.kubernetes.io/name: skein, app.kubernetes.io/component: node }
+  template:
+    metadata:
+      labels: { app.kubernetes.io/name: skein, app.kubernetes.io/component: node }
+    spec:
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 60
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 7400
+        runAsGroup: 7400
+        fsGroup: 7400
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: { app.kubernetes.io/name: skein, app.kubernetes.io/component: node }
+      containers:
+        - name: skein
+          image: skein
+          args: [server]
+          envFrom:
+            - configMapRef: { name: skein-settings }
+          env:
+            - name: NODE
+              valueFrom:
+                fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
+            - { name: SKEIN_CONFIG, value: /etc/skein/node-$(NODE)/skein.toml }
+            - { name: SKEIN_CA, value: /etc/skein/node-$(NODE)/ca.pem }
+            # Clients connect to the gateways. A node's own client port is for administration.
+            - { name: SKEIN_IPCONF__WEIGHT, value: "0" }
+          ports:
+            - { name: cluster, containerPort: 7402 }
+            - { name: core, containerPort: 7403 }
+            - { name: admin, containerPort: 7404 }
+          resources:
+            requests: { cpu: "1", memory: 2Gi }
+            limits: { memory: 2Gi }
+          # /healthz also answers while the process starts, however long that takes.
+          livenessProbe:
+            httpGet: { path: /healthz, port: admin }
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /readyz, port: admin }
+            periodSeconds: 5
+            timeoutSeconds: 3
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/skein }
+            - { name: node-1, mountPath: /etc/skein/node-1, readOnly: true }
+            - { name: node-2, mountPath: /etc/skein/node-2, readOnly: true }
+            - { name: node-3, mountPath: /etc/skein/node-3, readOnly: true }
+      # All pods share this template, so each mounts the Secrets of all nodes. Mode 288 is 0440.
+      volumes:
+        - { name: node-1, secret: { secretName: skein-node-1, defaultMode: 288 } }
+        - { name: node-2, secret: { secretName: skein-node-2, defaultMode: 288 } }
+        - { name: node-3, secret: { secretName: skein-node-3, defaultMode: 288 } }
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: { storage: 50Gi }
+---
+# Three nodes keep their majority while one is evicted.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: skein-nodes
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app.kubernetes.io/name: skein, app.kubernetes.io/component: node }

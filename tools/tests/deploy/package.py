@@ -1,0 +1,111 @@
+"""Follows docs/operations/install.md for three nodes and for one, and checks the installed package and its unit."""
+
+import configparser
+import shlex
+import socket
+
+from machines import REPOSITORY, SKEIN, TIMEOUT_SECONDS, Machine, Network, commands_of
+
+UNIT_FILE = "/lib/systemd/system/skein.service"
+START_REQUEST_FILE = "/run/start-requested"
+SYSTEMCTL = f'#!/bin/sh\n[ "$*" = "enable --now --no-block skein" ] && touch {START_REQUEST_FILE}\n'
+PAGE_HOSTS = "10.0.0.1 10.0.0.2 10.0.0.3"
+
+
+class Service:
+    """Runs the installed unit's commands as systemd would, but without its sandbox, and receives their messages."""
+
+    def __init__(self, machine: Machine) -> None:
+        unit = configparser.ConfigParser(interpolation=None)
+        unit.read_string(machine.shell(f"cat {UNIT_FILE}"))
+        self.machine, self.settings = machine, unit["Service"]
+        assert self.settings["Type"] == "notify" and int(self.settings["WatchdogSec"]) > 0
+        self.socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        self.socket.bind(str(machine.path("/run/notify")))
+        self.socket.settimeout(TIMEOUT_SECONDS)
+        machine.path("/run/notify").chmod(0o777)
+        self.process = machine.network.start(machine.name, self.command(self.settings["ExecStart"]))
+
+    def command(self, line: str) -> list[str]:
+        return self.machine.command(
+            *shlex.split(line),
+            user=f"{self.settings['User']}:{self.settings['Group']}",
+            directory=self.settings["WorkingDirectory"],
+            environment={"NOTIFY_SOCKET": "/run/notify", "WATCHDOG_USEC": "1500000"},
+        )
+
+    def next_message(self) -> str:
+        return self.socket.recv(4096).decode().strip()
+
+    def check_life_cycle(self) -> None:
+        """Checks readiness, the watchdog, a reload and a graceful stop."""
+        assert [self.next_message() for _ in range(3)] == ["READY=1", "WATCHDOG=1", "WATCHDOG=1"]
+        network, name = self.machine.network, self.machine.name
+        network.start(
+            f"{name}-reload", self.command(self.settings["ExecReload"].replace("$MAINPID", str(self.process.pid)))
+        )
+        network.wait_until(f"{name} reloads", lambda: "reloaded" in (network.work / f"{name}.log").read_text())
+        self.process.terminate()
+        while (message := self.next_message()) != "STOPPING=1":
+            assert message == "WATCHDOG=1", message
+        assert self.process.wait(TIMEOUT_SECONDS) == 0
+
+
+def check_package(network: Network) -> None:
+    page = commands_of("install.md")
+    assert PAGE_HOSTS in page["Prepare the files"]
+    cluster = [empty_machine(network, f"debian-{number}", f"10.0.0.{number}") for number in (1, 2, 3)]
+    services = follow_page(network, "".join(page.values()), cluster)
+    for service in services:
+        service.check_life_cycle()
+
+    single = empty_machine(network, "debian-4", "10.0.0.4")
+    page["Build the package"] = 'rm -r skein-files; export PATH="$PWD/target/release:$PATH"\n'
+    del page["Create the cluster"]
+    [service] = follow_page(network, "".join(page.values()).replace(PAGE_HOSTS, single.address), [single])
+    service.check_life_cycle()
+    check_installed_files(single)
+
+
+def empty_machine(network: Network, name: str, address: str) -> Machine:
+    machine = Machine(network, name, address)
+    # Container images tell dpkg to leave out manual pages. Without package lists, apt starts faster.
+    machine.shell("rm -rf /etc/dpkg/dpkg.cfg.d/* /var/lib/apt/lists/* /etc/skein /var/lib/skein /usr/local/bin/skein")
+    machine.write("/usr/local/bin/systemctl", SYSTEMCTL, 0o755)
+    return machine
+
+
+def follow_page(network: Network, commands: str, machines: list[Machine]) -> list[Service]:
+    """Runs the page's commands, and starts each machine's service when they ask systemctl to."""
+    work = network.work / "workstation"
+    if not work.exists():
+        work.mkdir()
+        (work / "tools").symlink_to(REPOSITORY / "tools")
+    hosts = "".join(f'root@{one.address}) {shlex.join(one.command("bash", "-c"))} "${{*:2}}";; ' for one in machines)
+    stand_ins = f"""
+        cd {shlex.quote(str(work))}
+        export DPKG_DEB_COMPRESSOR_TYPE=none
+        cargo() {{ mkdir -p target/release && ln -s {shlex.quote(str(SKEIN))} target/release/skein; }}
+        ssh() {{ case "$1" in {hosts} *) return 1;; esac; }}
+    """
+    shell = network.start("install.md", ["bash", "-euo", "pipefail", "-c", stand_ins + commands])
+    services = []
+    for machine in machines:
+        network.wait_until(f"{machine.name} is started", machine.path(START_REQUEST_FILE).exists)
+        services.append(Service(machine))
+    network.wait_until("the page's commands end", lambda: shell.poll() == 0)
+    return services
+
+
+def check_installed_files(machine: Machine) -> None:
+    assert machine.shell(f"systemd-analyze verify {UNIT_FILE}") == ""
+    assert machine.shell("stat -c '%U:%G %a' /etc/skein /var/lib/skein") == "root:skein 750\nskein:skein 700\n"
+    assert "--cluster-config" in machine.shell("man skein-backup-restore")
+    machine.shell("source /usr/share/bash-completion/completions/skein; complete -p skein")
+
+    machine.shell("dpkg --purge skein; test ! -e /usr/bin/skein -a ! -e /etc/skein/skein.toml")
+    machine.shell("test -e /var/lib/skein/node.toml -a -e /etc/skein/token.pem")
+    # The package's own configuration works after the one command that it names.
+    machine.shell("rm -r /var/lib/skein /run/notify; dpkg --install skein.deb")
+    machine.shell("sed -n 's/^#   runuser/runuser/p' /etc/skein/skein.toml | sh")
+    Service(machine).check_life_cycle()
