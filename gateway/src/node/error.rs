@@ -99,7 +99,9 @@ pub(super) fn from_sequencer(error: sequencer::Error, data_dir: &Path) -> StartE
             error.to_string(),
             "nothing was changed: check the addresses and certificates of both nodes",
         ),
-        sequencer::Error::Removed { .. } => removed_node_error(error.to_string(), data_dir),
+        sequencer::Error::Removed { node } => {
+            removed_node_error(format!("node {node} was removed from its cluster"), data_dir)
+        }
         sequencer::Error::Twin { .. } => StartError::new(
             error.to_string(),
             "nothing was changed: to replace the other node with this one, stop the other node first",
