@@ -59,7 +59,7 @@ def check_rules() -> None:
     alerts = re.findall(r"- alert: (\w+)", RULES.read_text())
     assert alerts == re.findall(r"- alertname: (\w+)", RULES.with_name("alerts_test.yml").read_text())
     assert alerts == re.findall(r"^## (\w+)", (REPOSITORY / "docs/operations/runbook.md").read_text(), re.MULTILINE)
-    assert not (unknown := metric_names(RULES.read_text()) - documented_metrics()), unknown
+    assert not (unknown := metric_names(RULES.read_text()) - described_metrics()), unknown
 
 
 def check_metrics_page(address: str) -> None:
@@ -76,7 +76,7 @@ def check_dashboards(prometheus: Prometheus) -> None:
     for expression in (expressions := list(dashboard_queries())):
         prometheus.query(expression)
         missing = metric_names(expression) - scraped
-        assert missing <= documented_metrics(), expression
+        assert missing <= described_metrics(), expression
         if not missing:
             prometheus.wait_for_result(expression.removesuffix(" > 0"))
             with_data += 1
@@ -90,8 +90,9 @@ def dashboard_queries() -> Iterator[str]:
                 yield target["expr"].replace("$cluster", "main").replace("$__rate_interval", "1m")
 
 
-def documented_metrics() -> set[str]:
-    return metric_names((REPOSITORY / "docs/reference/metrics.md").read_text())
+def described_metrics() -> set[str]:
+    descriptions = (REPOSITORY / "gateway/src/edge/http/metrics").rglob("*.rs")
+    return metric_names("\n".join(path.read_text() for path in descriptions))
 
 
 def metric_names(text: str) -> set[str]:
