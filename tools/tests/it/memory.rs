@@ -71,14 +71,14 @@ fn a_node_is_within_its_budget_after_a_burst_and_reports_its_use() {
 #[test]
 fn an_overloaded_node_refuses_messages_before_it_exceeds_its_budget_and_loses_none_that_it_acknowledged() {
     // How long it takes to exhaust the budget depends on the speed of the machine.
-    let is_exhausted = [8, 20, 40].into_iter().any(overload_new_node);
+    let is_exhausted = [15, 40].into_iter().any(overload_new_node);
     assert!(is_exhausted, "no message was refused for lack of memory");
 }
 
 /// Sends to a new node at the maximum rate, and checks its peak memory and that every acknowledged message arrived.
 /// Returns whether the node refused messages for lack of memory.
 fn overload_new_node(seconds: u32) -> bool {
-    const BUDGET_BYTES: u64 = 224 << 20;
+    const BUDGET_BYTES: u64 = 240 << 20;
     let budget = format!("process.memory={BUDGET_BYTES}");
     let mut env = TestNode::unstarted(tempfile::tempdir().unwrap()).with_server_args(&["--set", &budget]);
     env.start();

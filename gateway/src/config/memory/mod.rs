@@ -144,10 +144,10 @@ impl MemoryPlan {
         };
         let mut budget = MemoryBudget::new(self.shared_bytes());
         budget.resident_bytes_max = self.budget / 4 * 3;
-        // The last eighth is for requests in flight and for sealing, which go on after refusals have started. If the
+        // The last tenth is for requests in flight and for sealing, which go on after refusals have started. If the
         // explicit sizes alone exceed the budget, refusing messages could not keep the process within it.
         if self.explicit_bytes() <= self.budget {
-            budget.resident_bytes_critical = self.budget / 8 * 7;
+            budget.resident_bytes_critical = self.budget / 10 * 9;
         }
         budget.resident_bytes = resident_bytes;
         budget.tail = limit(TAIL_BYTES_KEY, self.config.sequencer.tail_bytes);

@@ -132,11 +132,11 @@ impl MemoryPolicy {
     }
 
     /// The limit on memory that cannot be evicted, above which messages are refused. It falls linearly from seven
-    /// eighths of the shared memory to a quarter, as the resident size rises from `resident_bytes_max` to
+    /// eighths of the shared memory to one eighth, as the resident size rises from `resident_bytes_max` to
     /// `resident_bytes_critical`.
     fn unevictable_bytes_max(&self, resident: Option<u64>) -> u64 {
         let MemoryBudget { shared_bytes, resident_bytes_max, resident_bytes_critical, .. } = self.budget;
-        let (highest, lowest) = (shared_bytes / 8 * 7, shared_bytes / 4);
+        let (highest, lowest) = (shared_bytes / 8 * 7, shared_bytes / 8);
         let range = resident_bytes_critical.saturating_sub(resident_bytes_max).max(1);
         let excess = resident.unwrap_or(0).saturating_sub(resident_bytes_max).min(range);
         highest - (u128::from(highest - lowest) * u128::from(excess) / u128::from(range)) as u64
@@ -320,7 +320,7 @@ mod tests {
             let decision = policy.decide(&dedup_usage(dedup_mib * MIB), Some(resident_mib * MIB), &[leader_load(0)]);
             decision.pressure == Pressure::Refusing
         };
-        for (resident_mib, dedup_mib_max) in [(0, 280), (400, 280), (450, 180), (500, 80), (9_000, 80)] {
+        for (resident_mib, dedup_mib_max) in [(0, 280), (400, 280), (450, 160), (500, 40), (9_000, 40)] {
             assert!(!refuses(dedup_mib_max - 1, resident_mib), "at {resident_mib} MiB");
             assert!(refuses(dedup_mib_max + 1, resident_mib), "at {resident_mib} MiB");
         }
