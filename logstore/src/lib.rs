@@ -60,7 +60,7 @@ pub use journal::fuzz as journal_fuzz;
 pub use journal::{
     Completion, Entry, EntryKind, Executor, Journal, JournalBlock, JournalDamage, JournalFile, JournalFileRole,
     JournalFrame, JournalInspection, JournalMemory, JournalOptions, JournalReplay, JournalUsage, Refused, ShardLog,
-    SteppedWriter, TornBlock, Vote, WriterNext,
+    SteppedWriter, SyncTotals, TornBlock, Vote, WriterNext,
 };
 pub use lifetime::Lifetime;
 pub use manifest::{CHECKPOINT_STATE_BYTES_MAX, Checkpoint, Manifest};

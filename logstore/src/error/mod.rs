@@ -177,6 +177,22 @@ pub enum Error {
 }
 
 impl Error {
+    /// The path of the file that is unreadable or corrupt, if this error is about such a file.
+    pub fn damaged_file(&self) -> Option<&str> {
+        match self {
+            Error::Io { path, .. }
+            | Error::Rot { path, .. }
+            | Error::SegmentRot { path, .. }
+            | Error::ManifestRot { path, .. }
+            | Error::MissingSegment { path, .. }
+            | Error::MissingManifest { path, .. }
+            | Error::Misplaced { path, .. }
+            | Error::NotOurs { path, .. }
+            | Error::NewerFormat { path, .. } => self.is_damage().then_some(path.as_str()),
+            _ => None,
+        }
+    }
+
     /// Whether a file is unreadable or corrupt. Other files may be intact.
     pub fn is_damage(&self) -> bool {
         match self {

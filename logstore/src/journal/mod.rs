@@ -65,7 +65,7 @@ pub use memory::JournalMemory;
 pub use options::JournalOptions;
 pub use salvage::JournalDamage;
 pub use shard_log::{Entry, EntryKind, ShardLog, Vote};
-pub use usage::JournalUsage;
+pub use usage::{JournalUsage, SyncTotals};
 pub use writer::WriterNext;
 
 use batch::{EncodedFrames, OperationKind, QueuedOperation};
@@ -152,6 +152,7 @@ impl Journal {
             state: Mutex::new(State::new(shards, Files { zeroes, ..files }, options.block_bytes_max)),
             options,
             work,
+            syncs: Mutex::default(),
             files_changed: Condvar::new(),
             on_fatal,
         });

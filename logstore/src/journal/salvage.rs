@@ -74,6 +74,7 @@ pub(super) fn open(disk: Arc<dyn Disk>, mut options: JournalOptions) -> Result<(
         journal: 0,
         state: Mutex::new(state),
         work: Wakeup::default(),
+        syncs: Mutex::default(),
         files_changed: Condvar::new(),
         on_fatal: Box::new(|_| {}),
     });

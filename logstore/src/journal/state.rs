@@ -34,6 +34,7 @@ pub(crate) struct Shared {
     /// The journal id, stored in the header of each file.
     pub journal: u64,
     pub state: Mutex<State>,
+    pub syncs: Mutex<super::SyncTotals>,
     /// Wakes the writer.
     pub work: Wakeup,
     /// Wakes threads that wait for a file to be ready or for a preparation job to end.

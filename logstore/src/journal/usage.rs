@@ -3,6 +3,8 @@
 //!
 //! Invariant: a recycled file gets a new, higher number, so file numbers give the order of writing.
 
+use std::time::Duration;
+
 use super::{Journal, reserve};
 use crate::id::{LogIndex, ShardId};
 
@@ -21,7 +23,24 @@ pub struct JournalUsage {
     pub copied_bytes: u64,
 }
 
+/// The journal writer's syncs since the journal was opened.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SyncTotals {
+    /// The number of syncs that have begun.
+    pub started: u64,
+    /// The number of syncs that have succeeded.
+    pub finished: u64,
+    /// The time that the successful syncs took.
+    pub time: Duration,
+}
+
 impl Journal {
+    /// How many syncs the writer has made, and how long they took.
+    pub fn sync_totals(&self) -> SyncTotals {
+        *self.shared.syncs.lock()
+    }
+
     /// Whether the journal has more than `held_files_max` files and this shard's entries keep the oldest file from
     /// being recycled.
     pub fn is_held_back_by(&self, shard: ShardId) -> bool {

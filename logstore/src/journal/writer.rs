@@ -127,7 +127,7 @@ impl Writer {
     /// block is therefore rewritten exactly as it was read. All earlier blocks were synced before it was written.
     pub fn prove_recovered(&mut self, last_block: u32) -> Result<()> {
         self.rewrite_active_file_from(last_block)?;
-        sync_file(&self.active)?;
+        sync_counted(&self.shared, &self.active)?;
         self.write_durability_marker()?;
         self.sync_durability_marker()
     }
@@ -274,7 +274,7 @@ impl Writer {
 
     /// Syncs the block written by the previous step and notifies its waiters.
     fn sync_block(&mut self, UnsyncedBlock { at, bytes }: UnsyncedBlock) -> Result<WriterNext> {
-        sync_file(&self.active)?;
+        sync_counted(&self.shared, &self.active)?;
         self.unsynced = None;
         metrics::counter!("skein_journal_bytes_total").increment(u64::from(bytes));
         self.tail += bytes;
@@ -444,7 +444,7 @@ impl Writer {
     }
 
     fn sync_durability_marker(&mut self) -> Result<()> {
-        sync_file(&self.active)?;
+        sync_counted(&self.shared, &self.active)?;
         self.proof = Proof::Synced;
         Ok(())
     }
@@ -492,11 +492,21 @@ fn write_to_file(to: &ReadyFile, bytes: &[u8], offset: u32, parts: Parts) -> Res
     to.file.write_as(bytes, u64::from(offset), parts).context("write", &file::path(to.head.number))
 }
 
-fn sync_file(to: &ReadyFile) -> Result<()> {
+/// Syncs a file, and adds the sync to the journal's totals.
+fn sync_counted(shared: &Shared, to: &ReadyFile) -> Result<()> {
+    shared.syncs.lock().started += 1;
+    let took = sync_file(to)?;
+    let mut syncs = shared.syncs.lock();
+    syncs.finished += 1;
+    syncs.time += took;
+    Ok(())
+}
+
+fn sync_file(to: &ReadyFile) -> Result<std::time::Duration> {
     let took = DataFile::sync_data(&*to.file).context("sync", &file::path(to.head.number))?;
     metrics::counter!("skein_journal_syncs_total").increment(1);
     metrics::histogram!("skein_journal_sync_seconds").record(took.as_secs_f64());
-    Ok(())
+    Ok(took)
 }
 
 fn record_copied_entry_position(state: &mut State, copy: &Copy, to: Position) {

@@ -20,6 +20,7 @@ use super::cache::{BlockCache, BlockId};
 use super::footer::{SectionExtent, corruption};
 use super::format::{Level, Section, Span};
 use super::output::section_crc;
+use super::quarantine::Quarantine;
 use crate::io::{Context, DataFile, read_full};
 use crate::{Error, Result};
 
@@ -39,6 +40,7 @@ pub(super) struct SegmentFile {
     pub(super) cache: Arc<BlockCache>,
     /// The file's id in the cache.
     pub(super) number: u64,
+    pub(super) quarantine: Quarantine,
 }
 
 /// An index, filter or table section of a segment file, which is read one page at a time unless it is kept in memory.
@@ -163,8 +165,16 @@ impl PagedSection {
 
     fn read_pages(&self, first: u64, pages: &mut [u8], crcs: &[u32]) -> Result<()> {
         let at = first * self.page_bytes as u64;
-        self.read(at, pages)?;
         let crcs = &crcs[first as usize..];
+        let Err(error) = self.read(at, pages).and_then(|()| self.verify_pages(at, pages, crcs)) else { return Ok(()) };
+        let verify = |copy: Bytes| self.verify_pages(at, &copy, crcs).is_ok().then_some(copy);
+        let copy = self.origin.quarantine.read_copy((self.placed.offset + at, pages.len()), error, verify)?;
+        pages.copy_from_slice(&copy);
+        Ok(())
+    }
+
+    /// Checks the pages that begin at offset `at` of the section against their CRCs.
+    fn verify_pages(&self, at: u64, pages: &[u8], crcs: &[u32]) -> Result<()> {
         let bad = pages.chunks(self.page_bytes).zip(crcs).position(|(page, crc)| crc32fast::hash(page) != *crc);
         match bad {
             Some(page) => {

@@ -8,8 +8,8 @@
 //! - Lookups may read from disk (see `paged.rs`), so they are not made on async workers.
 //! - The file is kept until its last user is gone, and is then deleted if it was marked for removal.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::io::ErrorKind;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
@@ -23,6 +23,7 @@ use super::format::{FOOTER_BYTES, HEADER_BYTES, Section, Span};
 use super::index::{BlockIndex, BlockLocation, DeltaIndex};
 use super::info::SegmentInfo;
 use super::paged::{PagedSection, SegmentFile};
+use super::quarantine::Quarantine;
 use super::record::Item;
 use super::records::{ConversationRunReader, MalformedData, RecordBlock};
 use super::table::Table;
@@ -41,7 +42,8 @@ pub struct Segment {
     delta: DeltaIndex,
     directory: Table,
     heads: Table,
-    is_doomed: AtomicBool,
+    /// The file to delete when this segment is dropped, if any.
+    obsolete_path: OnceLock<String>,
 }
 
 impl Segment {
@@ -52,7 +54,8 @@ impl Segment {
         let (span, footer) = read_header_and_footer(&*file, path, file_bytes)?;
         let seed = span.seed();
         let (cache, number) = (cache.clone(), cache.allocate_segment_number());
-        let origin = Arc::new(SegmentFile { path: path.to_owned(), file, span, cache, number });
+        let quarantine = Quarantine::default();
+        let origin = Arc::new(SegmentFile { path: path.to_owned(), file, span, cache, number, quarantine });
         let paged = |section| PagedSection::open(&origin, footer.section(section), seed);
         let index = PagedSection::open_with_page_size(
             &origin,
@@ -75,7 +78,7 @@ impl Segment {
             heads: Table::new(paged(Section::Heads)?, paged(Section::HeadsRestarts)?),
             footer,
             origin,
-            is_doomed: AtomicBool::new(false),
+            obsolete_path: OnceLock::new(),
         };
         segment.check_indexes(&records)?;
         Ok(segment)
@@ -109,7 +112,17 @@ impl Segment {
 
     /// Marks the file for removal once the last reference to this segment is dropped.
     pub fn remove_when_unused(&self) {
-        self.is_doomed.store(true, Ordering::Relaxed);
+        self.remove_renamed_when_unused(self.origin.path.clone());
+    }
+
+    /// Like [`Segment::remove_when_unused`], for a file that has been renamed to `path` since it was opened.
+    pub(crate) fn remove_renamed_when_unused(&self, path: String) {
+        self.obsolete_path.get_or_init(|| path);
+    }
+
+    /// The file's quarantine, which begins when a read fails.
+    pub fn quarantine(&self) -> &Quarantine {
+        &self.origin.quarantine
     }
 
     /// Looks up a conversation in the segment's directory, which gives the range and location of its records.
@@ -259,6 +272,13 @@ impl Segment {
     }
 
     fn read_block(&self, kind: BlockKind, place: BlockLocation) -> Result<Block> {
+        self.read_block_from_file(kind, place).or_else(|error| {
+            let verify = |copy: Bytes| block::open(kind, (self.seed, place.offset), &copy);
+            self.origin.quarantine.read_copy((place.offset, place.bytes as usize), error, verify)
+        })
+    }
+
+    fn read_block_from_file(&self, kind: BlockKind, place: BlockLocation) -> Result<Block> {
         let mut bytes = vec![0; place.bytes as usize];
         let SegmentFile { path, file, .. } = &*self.origin;
         let read = read_full(&**file, &mut bytes, place.offset).context("read", path)?;
@@ -301,14 +321,14 @@ impl Segment {
 
 impl Drop for Segment {
     fn drop(&mut self) {
-        if !self.is_doomed.load(Ordering::Relaxed) {
-            return;
-        }
+        let Some(path) = self.obsolete_path.get() else { return };
         // The segment may hold erased data, which must be gone from both disk and memory once it has no readers.
         self.origin.cache.evict_section_blocks(self.origin.number, Section::Records, self.blocks.len());
-        if let Err(error) = self.disk.remove(&self.origin.path) {
+        if let Err(error) = self.disk.remove(path)
+            && error.kind() != ErrorKind::NotFound
+        {
             tracing::warn!(
-                path = self.origin.path,
+                path,
                 %error,
                 "cannot remove an obsolete segment; it will be removed at the next start"
             );

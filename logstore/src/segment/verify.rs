@@ -15,6 +15,9 @@ use super::{Segment, filter};
 use crate::Result;
 use crate::id::SeqId;
 
+/// The approximate uncompressed size of a record without its body.
+const RECORD_HEADER_BYTES: u64 = 80;
+
 impl Segment {
     /// Reads the whole segment and checks that:
     ///
@@ -24,9 +27,17 @@ impl Segment {
     /// - no filter has a false negative;
     /// - the counts in the footer match the content.
     pub fn verify(self: &Arc<Self>) -> Result<()> {
+        self.verify_paced(&mut |_| Ok(()))
+    }
+
+    /// Like [`Segment::verify`], but calls `pace` with the approximate uncompressed size of each record and state row.
+    /// `pace` may sleep to limit the rate, or return an error to stop.
+    pub fn verify_paced(self: &Arc<Self>, pace: &mut dyn FnMut(u64) -> Result<()>) -> Result<()> {
         let mut check = Verifier::new(self)?;
         for item in self.items() {
+            let before = check.counts.body_bytes;
             check.item(&item?)?;
+            pace(RECORD_HEADER_BYTES + check.counts.body_bytes - before)?;
         }
         check.end_conversation()?;
         if check.directory.next().is_some() {
@@ -34,12 +45,12 @@ impl Segment {
                 self.corruption(Section::Directory, "the directory lists conversations that are not in the segment")
             );
         }
-        self.check_changed_state_rows(&mut check)?;
+        self.check_changed_state_rows(&mut check, pace)?;
         self.check_conversation_head_rows()?;
         check.finish()
     }
 
-    fn check_changed_state_rows(self: &Arc<Self>, check: &mut Verifier<'_>) -> Result<()> {
+    fn check_changed_state_rows(self: &Arc<Self>, check: &mut Verifier<'_>, pace: &mut dyn FnMut(u64) -> Result<()>) -> Result<()> {
         let (index, mut rows) = (self.delta_index(), self.delta_rows());
         let mut last: Option<bytes::Bytes> = None;
         while let Some(row) = rows.next().transpose()? {
@@ -52,6 +63,7 @@ impl Segment {
             if !is_found || !index.may_hold(rows.block(), filter::key_hash(&row.key))? {
                 return Err(self.corruption(Section::DeltaIndex, "a state row's key cannot be found through the index"));
             }
+            pace((row.key.len() + row.value.as_ref().map_or(0, |value| value.len())) as u64)?;
             last = Some(row.key);
         }
         Ok(())

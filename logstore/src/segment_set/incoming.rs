@@ -19,12 +19,14 @@ use crate::segment::{BlockCache, SegmentInfo, shard_dir};
 use crate::{Error, Result};
 
 /// The size of the block cache used for verification. It can be small, because each block is read once.
-const VERIFY_CACHE_BYTES: u64 = 1 << 20;
+pub(super) const VERIFY_CACHE_BYTES: u64 = 1 << 20;
 
 /// A segment file that is being received.
 pub struct Arriving {
-    disk: Arc<dyn Disk>,
+    pub(super) disk: Arc<dyn Disk>,
     info: SegmentInfo,
+    /// The file's temporary name.
+    pub(super) path: String,
     file: Arc<dyn DataFile>,
     held: u64,
 }
@@ -32,11 +34,15 @@ pub struct Arriving {
 impl Arriving {
     /// Creates an empty file, removing any leftover from an earlier attempt.
     pub fn begin(disk: &Arc<dyn Disk>, info: &SegmentInfo) -> Result<Arriving> {
-        let (dir, path) = (shard_dir(info.span.shard), temp_path(info));
+        Arriving::begin_at(disk, info, temp_path(info))
+    }
+
+    pub(super) fn begin_at(disk: &Arc<dyn Disk>, info: &SegmentInfo, path: String) -> Result<Arriving> {
+        let dir = shard_dir(info.span.shard);
         disk.create_dir(&dir).context("create", &dir)?;
         remove_if_exists(&**disk, &path)?;
         let file = disk.create(&path).context("create", &path)?;
-        Ok(Arriving { disk: disk.clone(), info: info.clone(), file, held: 0 })
+        Ok(Arriving { disk: disk.clone(), info: info.clone(), path, file, held: 0 })
     }
 
     /// Continues with the bytes that were received before a restart, or begins anew if there are none. They may be
@@ -68,7 +74,7 @@ impl Arriving {
 
     /// Appends the next bytes. Fails if they exceed the expected length.
     pub fn push(&mut self, bytes: &[u8]) -> Result<()> {
-        let path = temp_path(&self.info);
+        let path = self.path.clone();
         if bytes.len() as u64 > self.info.file_bytes - self.held {
             let (found, expected) = (self.held + bytes.len() as u64, self.info.file_bytes);
             let (found, expected) = (found.to_string(), expected.to_string());
@@ -81,10 +87,14 @@ impl Arriving {
 
     /// Syncs the file and verifies that it is the expected segment. Reads the whole file.
     pub fn finish(&self) -> Result<()> {
-        let path = temp_path(&self.info);
-        self.file.sync_data().context("sync", &path)?;
+        self.file.sync_data().context("sync", &self.path)?;
         let cache = Arc::new(BlockCache::new(VERIFY_CACHE_BYTES));
-        Arc::new(open_and_check_segment(&self.disk, &path, &self.info, &cache)?).verify()
+        Arc::new(open_and_check_segment(&self.disk, &self.path, &self.info, &cache)?).verify()
+    }
+
+    /// Removes the file, unless it has been given its final name.
+    pub fn discard(&self) -> Result<()> {
+        remove_if_exists(&*self.disk, &self.path)
     }
 
     /// Removes the partially received file.

@@ -8,6 +8,7 @@
 //!   dropped.
 
 mod incoming;
+mod repair;
 mod salvage;
 
 use std::sync::Arc;

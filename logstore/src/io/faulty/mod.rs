@@ -141,6 +141,11 @@ impl FaultyDisk {
         self.lock_state().syncs
     }
 
+    /// Sets the time that file syncs report to have taken. They still return at once.
+    pub fn report_sync_time(&self, time: Duration) {
+        self.lock_state().sync_time = time;
+    }
+
     /// Makes file syncs block from now on.
     pub fn hold_syncs(&self) {
         let mut state = self.lock_state();
@@ -338,7 +343,7 @@ impl DataFile for FaultyFile {
                 for change in std::mem::take(&mut file.unsynced) {
                     change.apply(&mut file.durable);
                 }
-                Ok(Duration::ZERO)
+                Ok(state.sync_time)
             }
             Err(error) => {
                 // As on Linux, data that failed to be written is now marked clean, and the next sync will succeed.

@@ -17,6 +17,7 @@ pub(super) struct DiskState {
     pub power_steps: Option<u64>,
     pub steps: u64,
     pub syncs: u64,
+    pub sync_time: std::time::Duration,
     pub holds_syncs: bool,
     pub held_syncs: usize,
     pub released_syncs: u64,
