@@ -16,6 +16,7 @@
 //!   is retried until it is answered or times out. Its response is delayed until this replica has applied the entries
 //!   that produced it, so that the caller's next read sees the result.
 
+mod backlog;
 mod leader_hint;
 mod unanswered;
 
@@ -39,6 +40,7 @@ use crate::rpc::ProposalHandler;
 use crate::rpc::codec::{Forwarded, ForwardedAnswer};
 use crate::runtime::{self, Instant};
 use crate::shard::core::ShardCore;
+use crate::shard::forward::backlog::{Backlog, STALL_TIME, WaitingRequest};
 use crate::shard::forward::leader_hint::{LeaderHint, PresumedLeader};
 use crate::shard::forward::unanswered::UnansweredProposals;
 use crate::shard::leadership::CONTACT_TIMEOUT;
@@ -75,6 +77,7 @@ pub(crate) struct LeaderEndpoint {
     proposer: Arc<Proposer>,
     /// This node's guess at the current leader, used when this node is not the leader itself.
     elsewhere: LeaderHint,
+    backlog: Backlog,
 }
 
 /// The entry point for proposals to a shard that has replicas on other nodes. [`Forwarder::run`] must be running to serve
@@ -128,8 +131,10 @@ struct PendingForward {
 enum AcceptedRequest {
     Closed,
     /// A proposal of this many commands, already handed to the proposer.
-    Proposal(usize, oneshot::Receiver<ProposalResult>),
-    Read,
+    Proposal(usize, oneshot::Receiver<ProposalResult>, WaitingRequest),
+    Read(WaitingRequest),
+    /// A request that expects this many results, refused because too many are waiting for a stalled shard.
+    Refused(usize),
 }
 
 /// The leader's response.
@@ -157,7 +162,7 @@ impl ProposalHandler for LeaderEndpoint {
 impl LeaderEndpoint {
     /// Creates the leader's side of forwarding, which passes requests to the shard's local proposer.
     pub(crate) fn new(core: Arc<ShardCore>, group: Group, proposer: Arc<Proposer>) -> Arc<LeaderEndpoint> {
-        Arc::new(LeaderEndpoint { core, group, proposer, elsewhere: LeaderHint::default() })
+        Arc::new(LeaderEndpoint { core, group, proposer, elsewhere: LeaderHint::default(), backlog: Backlog::default() })
     }
 
     /// The id of the shard whose proposals this handles.
@@ -170,15 +175,17 @@ impl LeaderEndpoint {
         self: &Arc<Self>,
         bytes: &Bytes,
     ) -> Result<impl Future<Output = Bytes> + Send + use<>, Malformed> {
+        let admit = || self.backlog.admit(self.core.applied(), Instant::runtime_now());
         let taken = match Forwarded::decode(bytes)? {
             Forwarded::Closed(connection) => {
                 self.proposer.forget(connection);
                 AcceptedRequest::Closed
             }
-            Forwarded::Proposal { commands, pipeline } => {
-                AcceptedRequest::Proposal(commands.len(), self.submit(commands, pipeline))
-            }
-            Forwarded::Read => AcceptedRequest::Read,
+            Forwarded::Proposal { commands, pipeline } => match admit() {
+                Some(waiting) => AcceptedRequest::Proposal(commands.len(), self.submit(commands, pipeline), waiting),
+                None => AcceptedRequest::Refused(commands.len()),
+            },
+            Forwarded::Read => admit().map_or(AcceptedRequest::Refused(1), AcceptedRequest::Read),
         };
         let leader = self.clone();
         Ok(async move {
@@ -190,14 +197,28 @@ impl LeaderEndpoint {
     async fn answer(&self, taken: AcceptedRequest) -> LeaderResponse {
         match taken {
             AcceptedRequest::Closed => LeaderResponse { results: Vec::new(), applied: LogIndex(0) },
-            AcceptedRequest::Proposal(commands, answered) => {
-                let results = wait_for_results(answered, commands).await;
-                LeaderResponse { results, applied: self.core.applied() }
+            AcceptedRequest::Proposal(commands, answered, waiting) => {
+                match self.unless_stalled(waiting, wait_for_results(answered, commands)).await {
+                    Some(results) => LeaderResponse { results, applied: self.core.applied() },
+                    None => LeaderResponse::not_leader_response(commands),
+                }
             }
-            AcceptedRequest::Read => match self.group.read_index().await {
+            AcceptedRequest::Read(waiting) => match self.unless_stalled(waiting, self.group.read_index()).await.flatten() {
                 Some(applied) => LeaderResponse { results: vec![Ok(Outcome::Done)], applied },
                 None => LeaderResponse::not_leader_response(1),
             },
+            AcceptedRequest::Refused(results) => LeaderResponse::not_leader_response(results),
+        }
+    }
+
+    /// Waits for the outcome of a forwarded request. Returns `None` if too many requests wait for a stalled shard.
+    async fn unless_stalled<T>(&self, waiting: WaitingRequest, outcome: impl Future<Output = T>) -> Option<T> {
+        let mut outcome = std::pin::pin!(outcome);
+        loop {
+            let done = runtime::within(STALL_TIME, &mut outcome).await;
+            if done.is_some() || waiting.should_give_up(self.core.applied(), Instant::runtime_now()) {
+                return done;
+            }
         }
     }
 

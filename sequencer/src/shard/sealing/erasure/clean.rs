@@ -171,6 +171,11 @@ async fn seal_until(shards: &JournalUsers<'_>, holds: impl Fn() -> bool) -> Resu
 /// Makes each shard flush its journal to a segment twice more, through `Seal` commands. `Seal` commands that other
 /// nodes propose to clean up after an erasure also count.
 async fn seal_twice(shards: &[Arc<Shard>]) -> Result<()> {
+    // A shard without a leader makes this attempt fail. Find that out first, or every retry would add two segments to each
+    // of the other shards.
+    for shard in shards {
+        shard.read_barrier().await?;
+    }
     let generation = |shard: &Shard| shard.read(|state, _| state.generation());
     let began: Vec<u64> = shards.iter().map(|shard| generation(shard)).collect();
     for round in 0..2 {

@@ -1,0 +1,89 @@
+//! Limits the forwarded requests that wait for a shard which makes no progress.
+//!
+//! All shards share one stream of forwarded requests between two nodes, with a limit on the unanswered requests. A
+//! leader that has lost its majority answers none, so its requests would fill the stream and block the other shards.
+//!
+//! Invariant: a shard that has applied no entry for [`STALL_TIME`] keeps at most [`STALLED_REQUESTS_MAX`] requests
+//! waiting. A shard that makes progress is not limited.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use logstore::id::LogIndex;
+use parking_lot::Mutex;
+
+use crate::runtime::Instant;
+
+/// How long a shard may apply nothing while requests wait, before it counts as stalled. A commit on a slow disk takes
+/// less.
+pub(super) const STALL_TIME: Duration = Duration::from_secs(1);
+/// The number of requests that may wait for a stalled shard. A hundred such shards still leave room in the stream.
+const STALLED_REQUESTS_MAX: usize = 32;
+
+/// The forwarded requests that one shard has not answered yet.
+#[derive(Default)]
+pub(super) struct Backlog(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    waiting: usize,
+    /// The shard's applied index, and since when requests have been waiting at that index.
+    progress: Option<(LogIndex, Instant)>,
+}
+
+/// Counts one request as waiting until it is dropped.
+pub(super) struct WaitingRequest(Arc<Mutex<State>>);
+
+impl Backlog {
+    /// Adds a request, or returns `None` if it must be refused. `applied` is the shard's applied index.
+    pub(super) fn admit(&self, applied: LogIndex, now: Instant) -> Option<WaitingRequest> {
+        let mut state = self.0.lock();
+        if state.is_stalled(applied, now) && state.waiting >= STALLED_REQUESTS_MAX {
+            return None;
+        }
+        state.waiting += 1;
+        Some(WaitingRequest(self.0.clone()))
+    }
+}
+
+impl WaitingRequest {
+    /// Whether the request should be answered now, as one whose outcome is unknown.
+    pub(super) fn should_give_up(&self, applied: LogIndex, now: Instant) -> bool {
+        let mut state = self.0.lock();
+        state.is_stalled(applied, now) && state.waiting > STALLED_REQUESTS_MAX
+    }
+}
+
+impl Drop for WaitingRequest {
+    fn drop(&mut self) {
+        let mut state = self.0.lock();
+        state.waiting -= 1;
+        if state.waiting == 0 {
+            state.progress = None;
+        }
+    }
+}
+
+impl State {
+    fn is_stalled(&mut self, applied: LogIndex, now: Instant) -> bool {
+        let unchanged = self.progress.filter(|(seen, _)| *seen == applied);
+        let (_, since) = *self.progress.insert(unchanged.unwrap_or((applied, now)));
+        now - since >= STALL_TIME
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_stalled_shard_sheds_requests() {
+        let (backlog, start) = (Backlog::default(), Instant::from_duration_since_start(Duration::ZERO));
+        let (applied, later) = (LogIndex(7), start + STALL_TIME);
+        let mut waiting: Vec<_> = (0..1000).map(|_| backlog.admit(applied, start).unwrap()).collect();
+        assert!(backlog.admit(applied, later).is_none());
+        waiting.retain(|request| !request.should_give_up(applied, later));
+        assert_eq!(waiting.len(), STALLED_REQUESTS_MAX);
+        assert!(backlog.admit(applied.next(), later).is_some(), "the shard has applied an entry");
+    }
+}
