@@ -77,6 +77,7 @@ mod codec;
 mod command;
 mod effect_gate;
 mod error;
+mod health;
 mod outcome;
 mod proposal;
 mod raft;
@@ -105,6 +106,7 @@ pub use command::{
 /// The former name of [`ProposalError`].
 pub use error::ProposalError as Capacity;
 pub use error::{Error, ProposalError, Result};
+pub use health::NodeHealth;
 pub use outcome::{Applied, CommittedRecord, CursorMoved, Kept, Outcome, Refusal, Stored};
 pub use proposal::{PipelineSlot, Proposal, ProposalResult};
 pub use raft::transport::PendingReason;

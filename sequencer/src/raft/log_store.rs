@@ -229,7 +229,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 }
 
 /// Starts a journal operation and waits until it is durable.
-pub(super) async fn run_until_durable(start: impl FnOnce(Completion)) -> io::Result<()> {
+pub(crate) async fn run_until_durable(start: impl FnOnce(Completion)) -> io::Result<()> {
     let (done, wait) = oneshot::channel();
     start(Box::new(move |result| drop(done.send(result))));
     wait.await.map_err(|_| io::Error::other("the journal has stopped"))?

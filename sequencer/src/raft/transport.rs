@@ -57,6 +57,8 @@ pub(crate) trait Transport: Send + Sync + 'static {
     fn other_nodes(&self) -> Vec<NodeId>;
     /// Whether another node has asked not to be made leader, for example because its disk is slow.
     fn avoids_leadership(&self, node: NodeId) -> bool;
+    /// Sends an encoded request for a repair or a health report. On failure, returns a human-readable reason.
+    fn maintenance_request(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
     /// Asks another node for the log index up to which it has removed erased data from each shard's files. On failure,
     /// returns the reason why the node could not report.
     fn clean_shards(&self, of: NodeId) -> BoxFuture<'static, Result<ErasedUptoByShard, PendingReason>>;

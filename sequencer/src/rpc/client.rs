@@ -171,6 +171,11 @@ impl Transport for RpcClient {
         self.avoiding_leadership.lock().get(&node) == Some(&true)
     }
 
+    fn maintenance_request(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let way = self.ways.get(&to).ok_or_else(|| format!("node {to} is not a peer of this node"));
+        async move { way?.segments.maintenance_request(request).await }.boxed()
+    }
+
     fn clean_shards(&self, of: NodeId) -> BoxFuture<'static, Result<ErasedUptoByShard, PendingReason>> {
         let line = self.ways.get(&of).map(|way| way.bulk.clone());
         async move {

@@ -7,6 +7,7 @@
 //!   urgent       votes, leadership transfers, heartbeats, time,     calls, one stream for all shards' heartbeats
 //!                peer lists
 //!   segments     catch-up data for replicas that are far behind     calls, one at a time
+//!                repairs and health reports                         calls
 //! ```
 //!
 //! Invariants:
@@ -94,4 +95,5 @@ const PROPOSALS_PATH: &str = "/skein.Peer/Proposals";
 const OPAQUE_REQUEST_PATH: &str = "/skein.Peer/Question";
 const ACK_QUERY_PATH: &str = "/skein.Peer/Acknowledged";
 const ERASURE_PROGRESS_PATH: &str = "/skein.Peer/CleanShards";
+const MAINTENANCE_PATH: &str = "/skein.Peer/Maintenance";
 const SEGMENTS_PATH: &str = "/skein.Peer/Segments";

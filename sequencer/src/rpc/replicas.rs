@@ -26,6 +26,7 @@ pub(crate) struct Replicas {
     /// The journal that holds the Raft logs of the local replicas. `None` on a standalone node.
     journal: Option<Journal>,
     effect_gate: Arc<CrossShardDeliveryGate>,
+    maintenance_requests: super::RequestHandler,
     /// The reasons for which this node avoids leading any shard.
     vetoes: Arc<Mutex<BTreeSet<&'static str>>>,
 }
@@ -55,6 +56,11 @@ impl Replicas {
     /// The gate that pauses delivery of effects (messages between shards) for all local replicas.
     pub(crate) fn effect_gate(&self) -> &Arc<CrossShardDeliveryGate> {
         &self.effect_gate
+    }
+
+    /// The handler for other nodes' requests for repairs and health reports.
+    pub(crate) fn maintenance_requests(&self) -> &super::RequestHandler {
+        &self.maintenance_requests
     }
 
     /// Registers a replica whose Raft group has started.

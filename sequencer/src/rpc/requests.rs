@@ -35,7 +35,7 @@ impl RequestHandler {
         self.joins.get().map(|handler| &**handler)
     }
 
-    pub(super) async fn handle(&self, question: Bytes) -> Result<Bytes, Status> {
+    pub(crate) async fn handle(&self, question: Bytes) -> Result<Bytes, Status> {
         let answers = self.answers.get().ok_or_else(|| Status::unavailable("the node is starting"))?;
         answers(question).await.map_err(Status::aborted)
     }

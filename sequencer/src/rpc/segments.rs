@@ -9,11 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::FutureExt;
 use tokio::sync::Mutex;
+use tonic::Code;
 
-use super::SEGMENTS_PATH;
 use super::client::{LazyChannel, rpc_error_from_status};
+use super::{MAINTENANCE_PATH, SEGMENTS_PATH};
 use crate::raft::catch_up::{CatchUpRequest, CatchUpResponse};
 use crate::raft::transport::{Replica, RpcFuture, unreachable};
 use crate::rpc::codec::catch_up::{decode_catch_up_response, encode_catch_up_request};
@@ -33,6 +35,14 @@ pub(super) struct SegmentSender {
 impl SegmentSender {
     pub(super) fn new(line: LazyChannel, bytes_per_second: Arc<AtomicU64>) -> SegmentSender {
         SegmentSender { line, turn: Arc::default(), bytes_per_second }
+    }
+
+    /// Sends a request for a repair or a health report. The response of an older release is empty.
+    pub(super) async fn maintenance_request(&self, request: Bytes) -> Result<Bytes, String> {
+        match self.line.call(MAINTENANCE_PATH, request).await {
+            Err(status) if status.code() == Code::Unimplemented => Ok(Bytes::new()),
+            response => response.map_err(|status| status.message().to_string()),
+        }
     }
 
     pub(super) fn catch_up(&self, to: Replica, sent: CatchUpRequest) -> RpcFuture<CatchUpResponse> {

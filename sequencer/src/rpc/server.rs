@@ -32,7 +32,7 @@ use super::raw::RawCodec;
 use super::{
     ACK_QUERY_PATH, ADMISSION_PATH, APPEND_PATH, CLOCK_QUERY_PATH, CONNECTION_WINDOW_BYTES, ClusterIdentity,
     ELECTION_PATH, ERASURE_PROGRESS_PATH, HEARTBEATS_PATH, HELLO_PATH, JOIN_PATH, JoinRequest, KEEP_ALIVE_INTERVAL,
-    KEEP_ALIVE_TIMEOUT, MESSAGE_BYTES_MAX, NodeIdAllocator, OPAQUE_REQUEST_PATH, PAUSE_EFFECTS_PATH, PROPOSALS_PATH,
+    KEEP_ALIVE_TIMEOUT, MAINTENANCE_PATH, MESSAGE_BYTES_MAX, NodeIdAllocator, OPAQUE_REQUEST_PATH, PAUSE_EFFECTS_PATH, PROPOSALS_PATH,
     REPLICA_QUERY_PATH, RequestHandler, SEGMENTS_PATH, STATUS_PATH, STREAM_WINDOW_BYTES,
 };
 use crate::raft::group::Group;
@@ -187,6 +187,7 @@ impl Service<http::Request<Body>> for PeerService {
                     grpc.unary(UnaryHandler(called, PeerService::handle_clean_shards_query), request).await
                 }
                 SEGMENTS_PATH => grpc.unary(UnaryHandler(called, PeerService::handle_catch_up), request).await,
+                MAINTENANCE_PATH => grpc.unary(UnaryHandler(called, PeerService::handle_maintenance), request).await,
                 ELECTION_PATH => grpc.unary(UnaryHandler(called, PeerService::handle_election), request).await,
                 CLOCK_QUERY_PATH => grpc.unary(UnaryHandler(called, PeerService::handle_clock_query), request).await,
                 OPAQUE_REQUEST_PATH => grpc.unary(UnaryHandler(called, PeerService::handle_request), request).await,
@@ -380,6 +381,10 @@ impl PeerService {
 
     async fn handle_request(self, question: Bytes) -> Result<Bytes, Status> {
         self.questions.handle(question).await
+    }
+
+    async fn handle_maintenance(self, request: Bytes) -> Result<Bytes, Status> {
+        self.replicas.maintenance_requests().handle(request).await
     }
 
     async fn handle_election(self, bytes: Bytes) -> Result<Bytes, Status> {

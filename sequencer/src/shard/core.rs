@@ -20,6 +20,7 @@ use tokio::sync::Notify;
 
 use crate::raft::checkpoint::Checkpoint;
 use crate::runtime;
+use crate::shard::maintenance::repair::Repairs;
 use crate::shard::prefetch::RowPrefetcher;
 use crate::shard::read::tally::SenderCountCache;
 use crate::shard::sealing::{PendingSeal, Sealing};
@@ -40,6 +41,7 @@ pub(crate) struct ShardCore {
     tallies: SenderCountCache,
     applied: AtomicU64,
     sealing: Sealing,
+    repairs: Arc<Repairs>,
     /// Bytes of entries applied since the last `Seal` command. These entries will form the next segment file.
     generation_bytes: AtomicU64,
     /// Bytes of entries in the journal generation (the entries between two `Seal` commands) that ended most recently.
@@ -121,6 +123,7 @@ impl ShardCore {
             tallies: SenderCountCache::new(),
             applied: AtomicU64::new(applied.0),
             sealing: Sealing::new(published, checkpoint, unneeded),
+            repairs: Arc::default(),
             generation_bytes: AtomicU64::new(0),
             ended_bytes: AtomicU64::new(0),
             seal_bytes,
@@ -302,6 +305,11 @@ impl ShardCore {
         &self.sealing
     }
 
+    /// The state of the repairs of this replica's corrupt segments.
+    pub(crate) fn repairs(&self) -> &Arc<Repairs> {
+        &self.repairs
+    }
+
     /// Switches to a segment set that holds all log entries up to the `Seal` command numbered `generation`, and frees
     /// the in-memory copy of that data.
     pub(crate) fn switch_to_sealed_segments(&self, sealed: Arc<SegmentSet>, generation: u64) {
@@ -402,6 +410,7 @@ impl ShardCore {
         self.outbox_signal.notify_one();
         self.seal_signal.notify_one();
         self.sealing.wake();
+        self.repairs.stop();
     }
 
     /// Halts the replica at an entry that it cannot decode. Returns the reason, for operators.

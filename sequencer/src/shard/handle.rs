@@ -267,6 +267,7 @@ impl Shard {
     pub fn troubles(&self) -> Vec<String> {
         let lost = self.journal.lost(self.id()).into_iter().map(|error| error.to_string());
         let all = self.damage.iter().cloned().chain(lost).chain(self.core.sealing().failure_messages());
+        let all = all.chain(self.core.repairs().failure_messages());
         all.chain(self.core.halt_reason()).chain(self.clock_problems()).collect()
     }
 

@@ -10,6 +10,7 @@
 //! | `read` | Reads rows and history |
 //! | `outbox` | Delivers effects to other shards |
 //! | `sealing` | Turns the log into segments, compacts them and carries out erasures |
+//! | `maintenance` | Repairs corrupt files from other nodes, scrubs, and watches the disk's health |
 //! | `memory` | One memory budget for all shards |
 
 mod application;
@@ -19,12 +20,15 @@ mod handle;
 pub(crate) mod host;
 mod leadership;
 mod levels;
+mod maintenance;
 mod memory;
 mod outbox;
 mod prefetch;
 mod proposer;
 mod read;
 mod sealing;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 

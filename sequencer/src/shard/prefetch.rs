@@ -152,6 +152,7 @@ impl ShardCore {
             }
             Ok((Err(error), job)) => {
                 tracing::error!(shard = self.shard().0, %error, "cannot read state rows from segment files; will retry");
+                self.repairs().wake();
                 runtime::sleep(RETRY_AFTER).await;
                 self.prefetcher().stage.lock().prefetch.failed(job);
             }

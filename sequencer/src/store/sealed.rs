@@ -73,6 +73,11 @@ impl SealedRows {
         drop(before);
     }
 
+    /// The current set of segment files.
+    pub(crate) fn segments(&self) -> Arc<SegmentSet> {
+        self.view.read().set.clone()
+    }
+
     /// The cache size for a store.
     pub fn store_memory_bytes(&self) -> usize {
         self.store_memory_bytes
@@ -125,17 +130,19 @@ impl SealedRows {
             Err(RowLookupError::Segments(error)) => return Err(error),
             Err(RowLookupError::Store(error)) => error,
         };
-        self.report_unreadable_store(&view, &error);
+        if let Some(store) = &view.store {
+            self.discard_unreadable_store(store, &error);
+        }
         match ask(&RowSources { store: None, ..view }) {
             Ok(answer) => Ok(answer),
             Err(RowLookupError::Segments(error) | RowLookupError::Store(error)) => Err(error),
         }
     }
 
-    fn report_unreadable_store(&self, seen: &RowSources, error: &Error) {
+    /// Stops using the state store `unreadable`, unless another has replaced it already.
+    pub(crate) fn discard_unreadable_store(&self, unreadable: &Arc<StateCache>, error: &Error) {
         let mut view = self.view.write();
-        let is_same = |store: &Arc<StateCache>| seen.store.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, store));
-        if view.store.as_ref().is_some_and(is_same) {
+        if view.store.as_ref().is_some_and(|store| Arc::ptr_eq(store, unreadable)) {
             view.store = None;
             view.lost = true;
             drop(view);

@@ -8,6 +8,7 @@
 mod authority;
 mod cluster;
 mod codec;
+mod maintenance;
 mod restore;
 mod shard;
 mod state;

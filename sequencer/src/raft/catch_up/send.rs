@@ -18,6 +18,8 @@ use crate::runtime;
 /// The size of the chunks in which segment files are sent. It keeps messages small (a small multiple of this size at
 /// most), while a file still needs few reads.
 const CHUNK_BYTES: usize = 512 << 10;
+/// How often in a row one segment is sent from its beginning before its file is suspected of corruption.
+const SEGMENT_ATTEMPTS_MAX: u32 = 3;
 /// Delay before a busy replica is asked again.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Timeout for one response from the replica, including time queued behind the transfers of the node's other shards. A
@@ -33,17 +35,35 @@ pub(crate) async fn send_segments(
 ) -> Result<RaftVote, RpcError> {
     let offer = CatchUpRequest::Offer { vote, manifest: Bytes::from(set.manifest().to_bytes()) };
     let mut next = offer.clone();
+    let mut attempts = (None, 0);
     loop {
         let answer = runtime::within(RESPONSE_TIMEOUT, transport.catch_up(to, next)).await;
         next = match answer.unwrap_or_else(|| Err(unreachable(to, "the replica did not respond to a segment chunk")))? {
             CatchUpResponse::Nothing { vote } => return Ok(vote),
-            CatchUpResponse::Piece { segment, at } => read_chunk(to, set.clone(), segment, at).await?,
+            CatchUpResponse::Piece { segment, at } => {
+                let before = if attempts.0 == Some(segment) { attempts.1 } else { 0 };
+                attempts = (Some(segment), before + u32::from(at == 0));
+                if attempts.1 > SEGMENT_ATTEMPTS_MAX {
+                    return Err(quarantine(to, set, segment));
+                }
+                read_chunk(to, set.clone(), segment, at).await?
+            }
             CatchUpResponse::Time => {
                 runtime::sleep(RETRY_DELAY).await;
                 offer.clone()
             }
         }
     }
+}
+
+/// Quarantines a segment that the replica keeps rejecting, so that it is verified and repaired. Returns the error that
+/// ends this transfer. The next transfer reads the repaired file.
+fn quarantine(to: Replica, set: &SegmentSet, segment: Identity) -> RpcError {
+    let reason = "a replica that is catching up has requested the same segment repeatedly";
+    if let Some(suspect) = set.segments().iter().find(|held| held.info().identity == segment) {
+        suspect.quarantine().begin(reason);
+    }
+    unreachable(to, reason)
 }
 
 async fn read_chunk(to: Replica, set: Arc<SegmentSet>, segment: Identity, at: u64) -> Result<CatchUpRequest, RpcError> {

@@ -11,6 +11,7 @@ pub mod fuzz;
 pub(super) mod hold;
 mod join;
 pub(super) mod peers;
+pub(crate) mod maintenance;
 pub(super) mod proposals;
 pub(super) mod raft;
 

@@ -67,6 +67,8 @@ pub(super) struct RunningTasks {
     /// The peers, if this node is in a cluster.
     pub(super) nodes: Option<Arc<PeerConnections>>,
     pub(super) memory: MemoryBudgetState,
+    /// `None` in read-only recovery mode.
+    pub(super) maintenance: Option<Arc<super::maintenance::Maintenance>>,
 }
 
 impl Sequencer {
@@ -240,6 +242,9 @@ impl Sequencer {
             task.done().await;
         }
         self.shards.iter().for_each(|shard| shard.core.stop());
+        if let Some(maintenance) = self.maintenance() {
+            maintenance.stop().await;
+        }
         for task in others {
             task.done().await;
         }

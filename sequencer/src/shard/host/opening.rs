@@ -25,6 +25,7 @@ use crate::shard::host::RunningTasks;
 use crate::shard::host::bucket_table::{ShardLayout, bucket_table};
 use crate::shard::host::snapshot::Snapshotter;
 use crate::shard::host::startup::{Startup, StartupStage};
+use crate::shard::maintenance::Maintenance;
 use crate::shard::outbox::{self, LocalEffectDelivery};
 use crate::shard::proposer::{Proposer, ProposerLimits, ProposerTask};
 use crate::shard::sealing::{self, BuildPermits, CompactionPolicy, RestoredShard, SealPolicy, SealingOptions};
@@ -84,6 +85,7 @@ pub(crate) struct ShardOpener {
     /// The task that polls the peers' clocks. `None` on a standalone node.
     _clock_polling: Option<PollGuard>,
     ticker: Ticker,
+    pub(super) maintenance: Arc<Maintenance>,
     startup: Startup,
 }
 
@@ -103,6 +105,8 @@ impl ShardOpener {
             others.voters.push(options.node);
         }
         let asking = others.transport.clone().map(|transport| clock.start_polling(transport));
+        let requests = others.replicas.maintenance_requests();
+        let maintenance = Maintenance::new(options.node, journal.clone(), others.transport.clone(), requests);
         Ok(ShardOpener {
             replica: ReplicaId::new(options.node, 0),
             is_new: false,
@@ -115,6 +119,7 @@ impl ShardOpener {
             clock,
             _clock_polling: asking,
             ticker,
+            maintenance,
             startup: Startup::default(),
         })
     }
@@ -178,6 +183,8 @@ impl ShardOpener {
 
     /// Starts the background tasks of the data shards.
     fn spawn_background_tasks(&self, shards: &[Arc<Shard>], running: &mut RunningTasks) {
+        self.maintenance.start(shards.first().map(Arc::downgrade).unwrap_or_default(), self.others.replicas.clone());
+        running.maintenance = Some(self.maintenance.clone());
         let carrier = Arc::new(LocalEffectDelivery::default());
         carrier.set_shards(shards.to_vec());
         let (gate, sealing) = (self.others.replicas.effect_gate(), self.sealing_options());
@@ -285,11 +292,10 @@ impl ShardOpener {
             seal_bytes: self.options.seal_bytes,
         };
         let store_bytes = options.row_cache_bytes / ROW_CACHE_TO_PAGE_CACHE_RATIO;
-        let (journal, cache) = (self.journal.clone(), self.cache.clone());
-        let restored = runtime::blocking(move || sealing::restore(&journal, id, &cache, store_bytes)).await;
-        let restored = restored.map_err(|_| Error::Raft { shard: id, what: "the node is stopping".to_string() });
-        let RestoredShard { state, sealed, rows, checkpoint } = restored??;
+        let restored = self.maintenance.restore(id, self.cache.clone(), store_bytes).await;
+        let RestoredShard { state, sealed, rows, checkpoint } = restored?;
         let core = Arc::new(ShardCore::from_segments(state, sealed, rows, checkpoint.clone(), options));
+        self.maintenance.watch(&core);
         let group =
             Group::start(self.replica, self.journal.clone(), core.clone(), checkpoint, self.others.peers(id)).await?;
         Ok(StartedShard { core, group })

@@ -57,7 +57,7 @@ impl IdLookups {
     /// Searches for an earlier attempt to send the message with this id.
     pub(super) fn look_up(
         &mut self,
-        core: &ShardCore,
+        core: &Arc<ShardCore>,
         proposer: &Arc<Proposer>,
         id: IdempotencyKey,
         connection: ConnectionId,
@@ -72,7 +72,7 @@ impl IdLookups {
             }
             None => {}
         }
-        let (checked_upto, segments) = {
+        let (checked_upto, has_segments) = {
             let (state, records) = &*core.read();
             if !state.needs_look_up(id.id) {
                 return Ok(IdLookupResult::default());
@@ -84,13 +84,13 @@ impl IdLookups {
             if found.is_some() {
                 return Ok(IdLookupResult { checked_upto: state.checked_upto(), found });
             }
-            (state.checked_upto(), records.sealed().clone())
+            (state.checked_upto(), !records.sealed().segments().is_empty())
         };
-        if segments.segments().is_empty() {
+        if !has_segments {
             return Ok(IdLookupResult { checked_upto, found: None });
         }
         self.reads.insert(id, None);
-        spawn_lookup(segments, proposer.clone(), id, connection, checked_upto);
+        spawn_lookup(core.clone(), proposer.clone(), id, connection, checked_upto);
         Err(PendingLookupReason::Wait)
     }
 
@@ -109,7 +109,7 @@ impl IdLookups {
 
 /// Searches the segment files for a message id on a blocking thread, and sends the result to the proposer.
 fn spawn_lookup(
-    segments: Arc<SegmentSet>,
+    core: Arc<ShardCore>,
     proposer: Arc<Proposer>,
     id: IdempotencyKey,
     connection: ConnectionId,
@@ -118,16 +118,15 @@ fn spawn_lookup(
     runtime::spawn(async move {
         let IdempotencyKey { conversation, sender, id: client_msg_id } = id;
         let not_before = TimeMs(message_id_timestamp(client_msg_id).0.saturating_sub(SKEW_MS));
-        let shard = segments.manifest().shard();
-        let find = move || segments.find_id(conversation, sender, client_msg_id, not_before);
-        let answer = match runtime::blocking(find).await {
-            Ok(Ok(found)) => Ok(IdLookupResult { checked_upto, found: found.map(|record| result_for_retry(&record)) }),
-            Ok(Err(error)) => {
-                let error = Error::from(error).of_read(shard, conversation);
+        let find = move |segments: &SegmentSet| segments.find_id(conversation, sender, client_msg_id, not_before);
+        let answer = match core.read_segments(find).await {
+            Ok(found) => Ok(IdLookupResult { checked_upto, found: found.map(|record| result_for_retry(&record)) }),
+            Err(Error::Raft { .. }) => Err(ProposalError::NotLeading),
+            Err(error) => {
+                let error = error.of_read(core.shard(), conversation);
                 tracing::error!(%error, "cannot search the segments for an old message id to detect a duplicate");
                 Err(if error.is_damage() { ProposalError::Damaged } else { ProposalError::QueueFull })
             }
-            Err(_) => Err(ProposalError::NotLeading),
         };
         proposer.notify_task([ProposerEvent::LookedUp(id, connection, answer)]);
         proposer.wake.notify_one();

@@ -20,6 +20,7 @@ use crate::codec::Malformed;
 use crate::command::batch::{self, CommandView};
 use crate::shard::Record;
 use crate::shard::core::ShardCore;
+use crate::shard::maintenance::repair::ReadRetry;
 use crate::shard::read::expired;
 use crate::shard::read::removed::RemovalFilter;
 use crate::state::{self, RecordHeaderFields, SignalBody};
@@ -73,13 +74,14 @@ pub(in crate::shard) async fn read_with_expired_edits_and_reactions(
     journal: &Journal,
     wanted: &HistoryRequest,
 ) -> Result<Vec<Record>> {
-    for _ in 1..READ_ATTEMPTS_MAX {
+    let (mut attempts, mut retry) = (1, ReadRetry::default());
+    loop {
         match try_read_history(core, journal, wanted).await {
-            Err(Error::Log(logstore::Error::NoSuchEntry { .. })) => {}
+            Err(Error::Log(logstore::Error::NoSuchEntry { .. })) if attempts < READ_ATTEMPTS_MAX => attempts += 1,
+            Err(error @ Error::Log(_)) => retry.wait(core, error).await?,
             done => return done,
         }
     }
-    try_read_history(core, journal, wanted).await
 }
 
 async fn try_read_history(core: &Arc<ShardCore>, journal: &Journal, wanted: &HistoryRequest) -> Result<Vec<Record>> {

@@ -31,15 +31,13 @@ impl Shard {
     pub async fn place_of(&self, message: MessageName) -> Result<Option<SeqId>> {
         self.read_barrier().await?;
         let MessageName { conversation, sender, id } = message;
-        let (held, segments) =
-            self.read(|state, records| (state.look_up_old(conversation, sender, id), records.sealed().clone()));
+        let held = self.read(|state, _| state.look_up_old(conversation, sender, id));
         if let Some((stored, _)) = held {
             return Ok(Some(stored.seq));
         }
         let not_before = TimeMs(message_id_timestamp(id).0.saturating_sub(SKEW_MS));
-        let found = runtime::blocking(move || segments.find_id(conversation, sender, id, not_before)).await;
-        let found = found.map_err(|_| Error::Raft { shard: self.id(), what: "the node is stopping".to_string() })?;
-        let found = found.map_err(|error| Error::from(error).of_read(self.id(), conversation))?;
+        let found = self.read_segments(move |segments| segments.find_id(conversation, sender, id, not_before)).await;
+        let found = found.map_err(|error| error.of_read(self.id(), conversation))?;
         Ok(found.map(|record| record.seq))
     }
 }

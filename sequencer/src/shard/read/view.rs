@@ -9,6 +9,7 @@ use std::sync::Arc;
 use logstore::Records;
 
 use crate::shard::core::ShardCore;
+use crate::shard::maintenance::repair::ReadRetry;
 use crate::state::{Brought, Missing, StateView};
 use crate::{Error, Result, runtime};
 
@@ -37,8 +38,8 @@ impl ShardCore {
     /// Runs the closure `look` on the applied state as of a single log index. If the closure needs rows that are not in
     /// memory, loads them and runs it again.
     pub(crate) async fn look<T>(self: &Arc<Self>, mut look: impl FnMut(&StateView<'_>, &Records) -> T) -> Result<T> {
-        let mut brought = Brought::default();
-        for _ in 0..READ_ATTEMPTS_MAX {
+        let (mut brought, mut retry, mut attempts) = (Brought::default(), ReadRetry::default(), 0);
+        while attempts < READ_ATTEMPTS_MAX {
             match self.try_look(&mut brought, &mut look) {
                 Ok(found) => {
                     if brought.is_worth_caching() {
@@ -46,7 +47,14 @@ impl ShardCore {
                     }
                     return Ok(found);
                 }
-                Err(missing) => brought = self.load_missing_rows(brought, missing).await?,
+                Err(missing) => match self.load_missing_rows(brought, missing).await {
+                    Ok(more) => (brought, attempts) = (more, attempts + 1),
+                    Err(error) => {
+                        // The future is boxed to keep it out of every read's state, since it is rarely needed.
+                        Box::pin(retry.wait(self, error)).await?;
+                        (brought, attempts) = (Brought::default(), 0);
+                    }
+                },
             }
         }
         Err(Error::Restless { shard: self.shard() })

@@ -48,6 +48,7 @@ pub(super) struct FailureStreak {
     pub(super) what: String,
     /// Whether the failure is persistent, meaning that retries are not expected to fix it.
     pub(super) is_lasting: bool,
+    pub(super) is_disk_full: bool,
     tries: u32,
 }
 
@@ -59,6 +60,7 @@ impl FailureStreak {
         FailureStreak {
             what: error.to_string(),
             is_lasting: severity(error) == Severity::Lasting || is_worn_out,
+            is_disk_full: is_disk_full(error),
             tries,
         }
     }

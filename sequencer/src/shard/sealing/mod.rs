@@ -30,6 +30,7 @@ mod install;
 mod journal_retention;
 mod permit;
 mod rate_limit;
+mod repaired;
 mod replay;
 mod restore;
 mod salvage;
@@ -58,6 +59,8 @@ pub use erasure::PendingReplica;
 pub(crate) use erasure::run as see_erasures_through;
 pub(crate) use install::{CompactionPause, install_segments};
 pub(crate) use permit::BuildPermits;
+pub(crate) use rate_limit::RateLimiter;
+pub(crate) use repaired::{publish_repaired_segment, rewrite_manifest_if_corrupt};
 pub(crate) use replay::ReplayedShard;
 pub(crate) use restore::{RestoredShard, restore};
 pub(crate) use salvage::{SalvagedShard, salvage_shard};
@@ -269,6 +272,17 @@ impl Sealing {
     /// Whether the last sealing attempt failed.
     pub(crate) fn is_stuck(&self) -> bool {
         self.progress.lock().seals.is_some()
+    }
+
+    /// Whether the last sealing attempt failed because the disk was full.
+    pub(crate) fn lacks_disk_space(&self) -> bool {
+        self.progress.lock().seals.as_ref().is_some_and(|failure| failure.is_disk_full)
+    }
+
+    /// Retries a failed seal or merge now, because its cause may have been repaired.
+    pub(crate) fn retry_failed_work(&self) {
+        self.frozen.notify_one();
+        self.published.notify_waiters();
     }
 
     /// Human-readable descriptions of sealing and merge failures.

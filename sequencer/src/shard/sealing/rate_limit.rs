@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 const BURST_ALLOWANCE: Duration = Duration::from_millis(50);
 
 /// A byte rate limiter.
-pub(super) struct RateLimiter {
+pub(crate) struct RateLimiter {
     bytes_per_second: u64,
     /// The time at which writing would finish if all bytes so far were written at exactly the configured rate.
     paid: Instant,
@@ -17,13 +17,13 @@ pub(super) struct RateLimiter {
 
 impl RateLimiter {
     /// Creates a limiter for this rate, raised to at least one byte per second.
-    pub(super) fn new(bytes_per_second: u64) -> RateLimiter {
+    pub(crate) fn new(bytes_per_second: u64) -> RateLimiter {
         RateLimiter { bytes_per_second: bytes_per_second.max(1), paid: Instant::now() }
     }
 
     /// Sleeps until the rate limit allows `bytes` more bytes to be written. This blocks the thread, so do not call it
     /// from async code.
-    pub(super) fn spend(&mut self, bytes: u64) {
+    pub(crate) fn spend(&mut self, bytes: u64) {
         let now = Instant::now();
         if let Some(wait) = self.reserve_bytes(bytes, now) {
             std::thread::sleep(wait);

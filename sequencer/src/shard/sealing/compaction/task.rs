@@ -15,6 +15,7 @@ use super::merge;
 use crate::runtime::{self, CpuTimeCounter};
 use crate::shard::Shard;
 use crate::shard::core::ShardCore;
+use crate::shard::maintenance::repair::corrupt_file;
 use crate::shard::sealing::failure::{Severity, is_disk_full, severity};
 use crate::shard::sealing::permit::YieldingPermit;
 use crate::shard::sealing::rate_limit::RateLimiter;
@@ -46,7 +47,12 @@ pub(crate) async fn run(shard: Arc<Shard>, options: SealingOptions) {
         if shard.core.is_stopped() {
             return;
         }
-        let round = match next_due_merge(&shard) {
+        let due = next_due_merge(&shard);
+        if due.is_none() {
+            // A repair may have supplied the result of a merge that was failing.
+            report_merge_status(&shard, None);
+        }
+        let round = match due {
             Some(span) => merge_segment_range(&shard, &options, span).await,
             None if shard.core.rows().has_lost_store() => {
                 catch_up_state_store(&shard, &options).await;
@@ -101,7 +107,7 @@ fn handle_merge_error(shard: &Shard, plan: &str, error: &Error) -> CompactionSte
         return CompactionStepResult::Over;
     }
     if matches!(error, Error::Log(logstore::Error::Cancelled)) {
-        tracing::debug!(plan, "compaction cancelled to install another replica's segments");
+        tracing::debug!(plan, "compaction cancelled to install another replica's segments or a repaired segment");
         return CompactionStepResult::Rest;
     }
     report_merge_status(shard, Some(error));
@@ -114,6 +120,10 @@ fn handle_merge_error(shard: &Shard, plan: &str, error: &Error) -> CompactionSte
         (Severity::Passing, error) => {
             let what = if is_disk_full(error) { "not enough disk space for compaction" } else { "compaction failed" };
             tracing::warn!(plan, %error, "{what}; will retry");
+            CompactionStepResult::Rest
+        }
+        (_, error) if corrupt_file(error).is_some() => {
+            tracing::warn!(plan, %error, "compaction waits for a corrupt segment to be repaired");
             CompactionStepResult::Rest
         }
         (_, error) => {

@@ -1,0 +1,40 @@
+//! A node's health, as reported to operators and to other nodes.
+
+use std::time::Duration;
+
+/// The state of a node's disk and of the files on it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NodeHealth {
+    /// Whether the journal's syncs are slow, and much slower than on the other nodes.
+    pub is_disk_slow: bool,
+    /// Whether a journal file or a segment cannot be written for lack of space.
+    pub is_disk_full: bool,
+    /// The typical time of the journal's recent syncs. `None` if there has been no sync yet.
+    pub sync_time: Option<Duration>,
+    /// The number of quarantined segments.
+    pub corrupt_segments: u32,
+    /// The number of quarantined segments that an attempt has failed to repair.
+    pub unrepaired_segments: u32,
+    /// Whether a scrub (a check of all stored files) is running or has been requested.
+    pub is_scrubbing: bool,
+    /// The number of files that the current or last scrub has checked.
+    pub scrubbed_files: u32,
+    /// The number of corrupt or missing files that the current or last scrub has found.
+    pub scrub_findings: u32,
+}
+
+impl NodeHealth {
+    /// Human-readable descriptions of what is wrong with the node. Empty if it is healthy.
+    pub fn problems(&self) -> Vec<String> {
+        let ms = self.sync_time.unwrap_or_default().as_millis();
+        let slow = self.is_disk_slow.then(|| format!("the disk is slow: a sync takes {ms} ms"));
+        let full = self.is_disk_full.then(|| "the disk is full".to_string());
+        let corrupt = match self.unrepaired_segments {
+            0 => None,
+            1 => Some("1 corrupt segment cannot be repaired".to_string()),
+            count => Some(format!("{count} corrupt segments cannot be repaired")),
+        };
+        [slow, full, corrupt].into_iter().flatten().collect()
+    }
+}

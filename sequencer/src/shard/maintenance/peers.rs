@@ -1,0 +1,115 @@
+//! The requests between nodes for repairs and health reports: the client and the server.
+//!
+//! Invariant: manifests and segment files are served from the disk, not from a running replica. So nodes that are all
+//! starting can repair each other. What is served is not verified, because the receiver verifies it.
+
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::join_all;
+use logstore::id::{LogIndex, NodeId, ShardId};
+use logstore::io::Disk;
+use logstore::segment::{SegmentId, SegmentInfo, Span, file_name, shard_dir};
+use logstore::{Manifest, SegmentSet};
+
+use super::Maintenance;
+use crate::health::NodeHealth;
+use crate::raft::transport::Transport;
+use crate::rpc::Answers;
+use crate::rpc::codec::maintenance::{ChunkRequest, MaintenanceRequest, decode_health, encode_health};
+use crate::runtime;
+
+/// The maximum number of bytes served for one request. It is half the size limit of a message between nodes.
+const CHUNK_BYTES_MAX: u32 = 4 << 20;
+
+/// The other nodes of the cluster. There are none for a standalone node.
+#[derive(Clone)]
+pub(super) struct MaintenancePeers(Option<Arc<dyn Transport>>);
+
+/// The other nodes' manifests of one shard.
+pub(super) struct PeerManifests {
+    pub(super) found: Vec<(NodeId, Manifest)>,
+    /// The nodes that did not respond.
+    pub(super) unreachable: Vec<NodeId>,
+}
+
+impl MaintenancePeers {
+    pub(super) fn new(transport: Option<Arc<dyn Transport>>) -> MaintenancePeers {
+        MaintenancePeers(transport)
+    }
+
+    pub(super) fn nodes(&self) -> Vec<NodeId> {
+        self.0.as_ref().map_or_else(Vec::new, |transport| transport.other_nodes())
+    }
+
+    /// Asks all other nodes for their manifest of a shard.
+    pub(super) async fn manifests(&self, shard: ShardId) -> PeerManifests {
+        let nodes = self.nodes();
+        let responses = join_all(nodes.iter().map(|node| self.call(*node, MaintenanceRequest::Manifest(shard)))).await;
+        let mut manifests = PeerManifests { found: Vec::new(), unreachable: Vec::new() };
+        for (node, response) in nodes.into_iter().zip(responses) {
+            match response.map(|bytes| Manifest::from_bytes("another node's manifest", shard, &bytes)) {
+                Ok(Ok(manifest)) => manifests.found.push((node, manifest)),
+                Ok(Err(_)) => {}
+                Err(_) => manifests.unreachable.push(node),
+            }
+        }
+        manifests
+    }
+
+    /// Reads up to `len` bytes of a node's copy of a segment file. Returns no bytes if the node has no such file.
+    pub(super) async fn chunk(&self, node: NodeId, info: &SegmentInfo, offset: u64, len: u32) -> Result<Bytes, String> {
+        let (shard, segment, file_bytes) = (info.span.shard, info.id(), info.file_bytes);
+        self.call(node, MaintenanceRequest::Chunk(ChunkRequest { shard, segment, file_bytes, offset, len })).await
+    }
+
+    /// Sends a request that a node answers with its health.
+    pub(super) async fn health(&self, node: NodeId, request: MaintenanceRequest) -> Result<NodeHealth, String> {
+        let report = self.call(node, request).await?;
+        decode_health(&report).map_err(|_| format!("node {node} runs a release that does not report its health"))
+    }
+
+    async fn call(&self, node: NodeId, request: MaintenanceRequest) -> Result<Bytes, String> {
+        let transport = self.0.as_ref().ok_or("this node is not part of a cluster")?;
+        transport.maintenance_request(node, request.encode()).await
+    }
+}
+
+/// Returns the handler for other nodes' requests.
+pub(super) fn request_handler(maintenance: Weak<Maintenance>) -> Box<Answers> {
+    Box::new(move |request| answer(maintenance.clone(), request).boxed())
+}
+
+async fn answer(maintenance: Weak<Maintenance>, request: Bytes) -> Result<Bytes, String> {
+    let maintenance = maintenance.upgrade().ok_or("the node is stopping")?;
+    let request = MaintenanceRequest::decode(&request)
+        .map_err(|wrong| format!("malformed request at byte {}: expected {}", wrong.offset, wrong.what))?;
+    let disk = maintenance.journal.disk().clone();
+    let read = match request {
+        MaintenanceRequest::Health => return Ok(encode_health(&maintenance.health())),
+        MaintenanceRequest::Scrub => {
+            maintenance.scrubber.request();
+            return Ok(encode_health(&maintenance.health()));
+        }
+        MaintenanceRequest::Manifest(shard) => runtime::blocking(move || read_manifest(&*disk, shard)).await,
+        MaintenanceRequest::Chunk(chunk) => runtime::blocking(move || read_chunk(&*disk, &chunk)).await,
+    };
+    let bytes = read.map_err(|_| "the node is stopping")?.unwrap_or_else(|error| {
+        tracing::warn!(%error, "cannot read a file that another node needs for a repair");
+        Vec::new()
+    });
+    Ok(Bytes::from(bytes))
+}
+
+fn read_manifest(disk: &dyn Disk, shard: ShardId) -> logstore::Result<Vec<u8>> {
+    Ok(Manifest::load(disk, shard)?.unwrap_or_else(|| Manifest::empty(shard)).to_bytes())
+}
+
+fn read_chunk(disk: &dyn Disk, chunk: &ChunkRequest) -> logstore::Result<Vec<u8>> {
+    let SegmentId { first, last, level, identity } = chunk.segment;
+    // A file's name does not depend on its log indexes.
+    let span = Span { shard: chunk.shard, first, last, level, after: LogIndex(0), upto: LogIndex(0) };
+    let path = format!("{}/{}", shard_dir(chunk.shard), file_name(&span, &identity));
+    SegmentSet::read_for_repair(disk, &path, chunk.file_bytes, chunk.offset, chunk.len.min(CHUNK_BYTES_MAX) as usize)
+}

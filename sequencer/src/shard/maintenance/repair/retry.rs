@@ -1,0 +1,86 @@
+//! Repeats a read that met a corrupt segment, until a peer has supplied the block or the segment is repaired.
+//!
+//! Invariant: a read fails as damaged only if no other node has an intact copy. If one may have, the read fails with a
+//! timeout, which tells the client to try again.
+
+use std::time::Duration;
+
+use logstore::SegmentSet;
+
+use super::{corrupt_file, quarantined_segments};
+use crate::runtime::{self, Instant};
+use crate::shard::Shard;
+use crate::shard::core::ShardCore;
+use crate::shard::maintenance::run_blocking;
+use crate::{Error, Result};
+
+/// The delay before the first retry. It doubles up to `RETRY_DELAY_MAX`.
+const RETRY_DELAY_INITIAL: Duration = Duration::from_millis(5);
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(80);
+/// How long a read is retried although no node has an intact file. A peer may still have the block that it needs.
+const WAIT_MIN: Duration = Duration::from_secs(1);
+/// How long a read is retried at most.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The retries of one read.
+#[derive(Default)]
+pub(in crate::shard) struct ReadRetry {
+    first_failure: Option<Instant>,
+    delay: Duration,
+    /// Whether no repair was in sight when the previous attempt failed.
+    was_hopeless: bool,
+}
+
+impl ReadRetry {
+    /// Waits until the read that failed with `error` should be repeated. Returns the read's error if it should not be.
+    pub(in crate::shard) async fn wait(&mut self, core: &ShardCore, error: Error) -> Result<()> {
+        let repairs = core.repairs();
+        let has_peers = repairs.peers.get().is_some_and(|peers| !peers.nodes().is_empty());
+        let Some(path) = corrupt_file(&error) else { return Err(error) };
+        repairs.wake();
+        let is_quarantined = quarantined_segments(core).iter().any(|segment| segment.path() == path);
+        let is_hopeless = !is_quarantined || repairs.has_no_intact_copy(path);
+        let now = Instant::runtime_now();
+        let waited = now - *self.first_failure.get_or_insert(now);
+        // A segment also leaves quarantine when its repair has just finished, so one such attempt proves nothing.
+        let stays_hopeless = std::mem::replace(&mut self.was_hopeless, is_hopeless) && is_hopeless;
+        if !has_peers || (stays_hopeless && waited >= WAIT_MIN) {
+            return Err(error);
+        }
+        if waited >= WAIT_MAX || repairs.is_stopped() {
+            let (shard, ms) = (core.shard(), WAIT_MAX.as_millis() as u64);
+            return Err(Error::Timeout { shard, what: "repair a corrupt segment", ms });
+        }
+        self.delay = (self.delay * 2).clamp(RETRY_DELAY_INITIAL, RETRY_DELAY_MAX);
+        runtime::sleep(self.delay).await;
+        Ok(())
+    }
+}
+
+impl ShardCore {
+    /// See [`Shard::read_segments`].
+    pub(crate) async fn read_segments<T: Send + 'static>(
+        &self,
+        read: impl Fn(&SegmentSet) -> logstore::Result<T> + Clone + Send + 'static,
+    ) -> Result<T> {
+        let mut retry = ReadRetry::default();
+        loop {
+            let (set, read) = (self.read().1.sealed().clone(), read.clone());
+            match run_blocking(self.shard(), move || Ok(read(&set)?)).await {
+                Err(error) => retry.wait(self, error).await?,
+                done => return done,
+            }
+        }
+    }
+}
+
+impl Shard {
+    /// Calls `read` with the shard's current segments, on a blocking thread. If it meets corruption that another node
+    /// can repair, it is called again.
+    pub async fn read_segments<T: Send + 'static>(
+        &self,
+        read: impl Fn(&SegmentSet) -> logstore::Result<T> + Clone + Send + 'static,
+    ) -> Result<T> {
+        self.core.read_segments(read).await
+    }
+}

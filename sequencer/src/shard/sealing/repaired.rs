@@ -1,0 +1,51 @@
+//! Changes a shard's manifest on behalf of a repair.
+//!
+//! Invariant: no seal, merge or install changes the manifest at the same time.
+
+use std::sync::Arc;
+
+use logstore::segment::SegmentInfo;
+use logstore::{Journal, Manifest, SegmentSet};
+
+use crate::shard::core::ShardCore;
+
+/// Lists the segment that `prepare` returns in place of the segments that cover the same part of the log. Does nothing
+/// if it returns `None`. Blocks, and must be called while compaction is paused.
+pub(crate) fn publish_repaired_segment(
+    core: &ShardCore,
+    prepare: impl FnOnce(&SegmentSet) -> logstore::Result<Option<SegmentInfo>>,
+) -> logstore::Result<()> {
+    let _alone = core.sealing().building.write();
+    if core.is_stopped() {
+        return Err(logstore::Error::Cancelled);
+    }
+    let before = core.read().1.sealed().clone();
+    let Some(info) = prepare(&before)? else { return Ok(()) };
+    let after = Arc::new(before.publish_repaired(&info)?);
+    let absorbed = core.rows().store().map_or(0, |store| store.mark().ordinal);
+    let is_same_segment = before.manifest().segments().iter().any(|listed| listed.id() == info.id());
+    if !is_same_segment && (info.span.first.0..=info.span.last.0).contains(&absorbed) {
+        // The state store names a segment that is no longer listed, so the compaction task must rebuild it.
+        core.rows().lose_store();
+    }
+    core.switch_to_compacted_segments(after);
+    Ok(())
+}
+
+/// Rewrites the manifest file from memory if it is corrupt or missing, and returns what was wrong with it. Blocks.
+pub(crate) fn rewrite_manifest_if_corrupt(core: &ShardCore, journal: &Journal) -> logstore::Result<Option<String>> {
+    let _nobody_installs = core.sealing().building.read_recursive();
+    let _one_at_a_time = core.sealing().publishing.lock();
+    let set = core.read().1.sealed().clone();
+    let reason = match Manifest::load(&**journal.disk(), core.shard()) {
+        Ok(None) if set.manifest().checkpoint().is_some() => "the file is missing".to_string(),
+        Ok(_) => return Ok(None),
+        Err(error) => error.to_string(),
+    };
+    set.manifest().store(&**journal.disk()).inspect_err(|error| {
+        if let logstore::Error::Io { operation: "sync", .. } = error {
+            journal.fail(error);
+        }
+    })?;
+    Ok(Some(reason))
+}

@@ -1,0 +1,248 @@
+//! Corrupt and missing files are replaced from other nodes, and readers get the right answer meanwhile.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use logstore::Manifest;
+use logstore::id::{NodeId, ShardId, UserId};
+use logstore::io::faulty::{FaultyDisk, Operation, Survives};
+use sequencer::store::cache::StateCache;
+use sequencer::{Command, Error, SequencerOptions};
+
+use super::{Cluster, Node, group, scrub, until};
+use crate::world::{World, options, text};
+
+const SHARD_DIR: &str = "segments/00000";
+/// An offset within a segment file's first block of records.
+const IN_FIRST_BLOCK: usize = 64 + 30;
+
+fn segment_path(node: &Node, place: usize) -> String {
+    node.manifest().segments()[place].path()
+}
+
+fn temporary_files(disk: &FaultyDisk) -> Vec<String> {
+    disk.handle().list(SHARD_DIR).unwrap().into_iter().filter(|name| name.ends_with(".tmp")).collect()
+}
+
+async fn assert_intact(cluster: &Cluster, node: usize) {
+    let node = &cluster.nodes[node];
+    assert_eq!(node.read().await.unwrap(), cluster.sent);
+    assert_eq!(node.scrub().await.scrub_findings, 0);
+    until("no temporary file is left", || temporary_files(&node.disk).is_empty()).await;
+}
+
+async fn until_repaired(node: &Node) {
+    until("no segment is quarantined", || node.sequencer().health().corrupt_segments == 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_node_repairs_what_reads_and_scrubs_find() {
+    let mut cluster = Cluster::start(16).await;
+    cluster.add_segment().await;
+    cluster.add_segment().await;
+    let [first, second, third] = &cluster.nodes[..] else { unreachable!() };
+    let path = segment_path(third, 0);
+    let intact = third.disk.bytes(&path);
+
+    // While no copy can be stored, the reader gets the corrupt block from a peer.
+    third.disk.fail_under(SHARD_DIR, Operation::Create, ErrorKind::StorageFull);
+    third.disk.flip(&path, IN_FIRST_BLOCK, 1);
+    assert_eq!(third.read().await.unwrap(), cluster.sent);
+    until("the failed repair is reported", || third.sequencer().health().unrepaired_segments == 1).await;
+    third.disk.heal();
+    until_repaired(third).await;
+    assert_eq!(third.disk.bytes(&path), intact);
+
+    // A peer's corrupt copy is not accepted.
+    [first, third].iter().for_each(|node| node.disk.flip(&path, IN_FIRST_BLOCK, 1));
+    assert_eq!(third.read().await.unwrap(), cluster.sent);
+    until_repaired(third).await;
+    assert_eq!(third.disk.bytes(&path), intact);
+    assert_eq!(first.scrub().await.scrub_findings, 1);
+    assert_eq!(first.disk.bytes(&path), intact);
+
+    // No read notices these, because the segment is still open and the manifest is in memory.
+    second.disk.handle().remove(&path).unwrap();
+    second.disk.flip(&Manifest::path(ShardId(0)), 40, 1);
+    let health = second.scrub().await;
+    assert_eq!((health.scrub_findings, health.corrupt_segments), (2, 0));
+    for node in 0..3 {
+        assert_intact(&cluster, node).await;
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_fails_as_damaged_only_when_no_node_has_an_intact_copy() {
+    let mut cluster = Cluster::start(16).await;
+    cluster.add_segment().await;
+    let path = segment_path(&cluster.nodes[0], 0);
+    cluster.nodes.iter().for_each(|node| node.disk.flip(&path, IN_FIRST_BLOCK, 1));
+    let first = &cluster.nodes[0];
+    let error = first.read().await.unwrap_err();
+    assert!(matches!(error, Error::Unreadable { .. }), "{error}");
+    assert_eq!(first.sequencer().health().problems(), ["1 corrupt segment cannot be repaired"]);
+    let troubles = first.shard().troubles().join("; ");
+    assert!(troubles.contains(&path) && troubles.contains("no other node has an intact copy"), "{troubles}");
+
+    // The node that is down has the only intact copy.
+    cluster.nodes[2].stop().await;
+    cluster.nodes[2].disk.flip(&path, IN_FIRST_BLOCK, 1);
+    let error = cluster.nodes[1].read().await.unwrap_err();
+    assert!(matches!(error, Error::Timeout { .. }), "{error}");
+    cluster.nodes[2].start().await;
+    for node in 0..2 {
+        until_repaired(&cluster.nodes[node]).await;
+        assert_intact(&cluster, node).await;
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_repairs_segments_and_manifests() {
+    let mut cluster = Cluster::start(16).await;
+    for _ in 0..3 {
+        cluster.add_segment().await;
+    }
+    let (oldest, newest) = (segment_path(&cluster.nodes[2], 0), segment_path(&cluster.nodes[2], 2));
+    let (disk, manifest) = (cluster.nodes[2].disk.clone(), Manifest::path(ShardId(0)));
+    let remove = |path: &str| disk.handle().remove(path).unwrap();
+    let remove_all = || disk.handle().list(SHARD_DIR).unwrap().iter().for_each(|name| remove(&format!("{SHARD_DIR}/{name}")));
+    let faults: [&dyn Fn(); 3] = [
+        &|| {
+            disk.damage(&oldest, |bytes| bytes.truncate(100));
+            remove(&newest);
+        },
+        &|| disk.flip(&manifest, 40, 1),
+        &remove_all,
+    ];
+    for fault in faults {
+        cluster.nodes[2].stop().await;
+        fault();
+        // The peers' manifests get ahead of the stopped node's journal.
+        cluster.add_segment().await;
+        cluster.nodes[2].start().await;
+        cluster.add_segment().await;
+        assert_intact(&cluster, 2).await;
+    }
+    cluster.stop().await;
+}
+
+/// Adds segments until all running nodes have merged the segment at `path` away.
+async fn merge_away(cluster: &mut Cluster, path: &str) {
+    let lists = |node: &Node| node.up.is_some() && node.manifest().segments().iter().any(|info| info.path() == path);
+    for _ in 0..100 {
+        if !cluster.nodes.iter().any(lists) {
+            return;
+        }
+        cluster.add_segment().await;
+    }
+    panic!("{path} was never merged");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_segment_that_peers_have_merged_is_replaced_by_the_merged_segment() {
+    let mut cluster = Cluster::start(2).await;
+    cluster.add_segment().await;
+    let path = segment_path(&cluster.nodes[2], 0);
+    // The third node's merge fails, and its repair cannot succeed before the peers have merged.
+    let disk = cluster.nodes[2].disk.clone();
+    disk.fail_under(&format!("{path}.repair"), Operation::Create, ErrorKind::Other);
+    disk.flip(&path, IN_FIRST_BLOCK, 1);
+    merge_away(&mut cluster, &path).await;
+    disk.heal();
+    until_repaired(&cluster.nodes[2]).await;
+    assert_intact(&cluster, 2).await;
+
+    // The peers merge a segment with ones that the stopped node never had.
+    let path = cluster.nodes[2].manifest().segments().last().unwrap().path();
+    cluster.nodes[2].stop().await;
+    for name in disk.handle().list(SHARD_DIR).unwrap().iter().filter(|name| name.ends_with(".segment")) {
+        disk.handle().remove(&format!("{SHARD_DIR}/{name}")).unwrap();
+    }
+    merge_away(&mut cluster, &path).await;
+    cluster.nodes[2].start().await;
+    cluster.add_segment().await;
+    assert_intact(&cluster, 2).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_power_cut_at_any_step_of_a_repair_is_repaired_by_the_next_start() {
+    let mut cluster = Cluster::start(16).await;
+    cluster.add_segment().await;
+    let path = segment_path(&cluster.nodes[2], 0);
+    let intact = cluster.nodes[2].disk.bytes(&path);
+    for steps in 1..100 {
+        let node = &mut cluster.nodes[2];
+        node.disk.flip(&path, IN_FIRST_BLOCK, 1);
+        node.disk.power_off_after(steps);
+        let is_complete = node.scrub().await.corrupt_segments == 0;
+        let crashed = node.disk.crash(Survives::Sectors(steps));
+        node.stop().await;
+        node.disk = crashed;
+        node.start().await;
+        assert_eq!(node.read().await.unwrap(), cluster.sent, "after {steps} steps");
+        until_repaired(node).await;
+        assert_eq!(node.disk.bytes(&path), intact, "after {steps} steps");
+        assert_intact(&cluster, 2).await;
+        if is_complete {
+            return cluster.stop().await;
+        }
+    }
+    panic!("the repair never completed");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erasure_waits_until_the_quarantined_file_is_deleted() {
+    let mut cluster = Cluster::start(16).await;
+    cluster.add_segment().await;
+    let node = &cluster.nodes[2];
+    let path = segment_path(node, 0);
+    let reader = node.shard().read(|_, records| records.sealed().clone());
+    node.disk.flip(&path, IN_FIRST_BLOCK, 1);
+    assert_eq!(node.scrub().await.corrupt_segments, 0);
+    assert!(temporary_files(&node.disk).iter().any(|name| name.contains(".quarantine")), "a reader still uses it");
+
+    node.execute(Command::Erase { user: UserId(1) }).await;
+    let is_pending = || node.shard().read(|state, _| !state.erasures().list().is_empty());
+    until("the segment is rewritten", || segment_path(node, 0) != path).await;
+    assert!(is_pending());
+    drop(reader);
+    until("the erasure completes", || !is_pending()).await;
+    let names = node.disk.handle().list(SHARD_DIR).unwrap();
+    assert!(!names.iter().any(|name| format!("{SHARD_DIR}/{name}").starts_with(&path)), "{names:?}");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standalone_node_reports_corruption_until_the_file_is_restored_and_rebuilds_its_state_store() {
+    let disk = FaultyDisk::new();
+    let options = SequencerOptions { shards: 1, merge_inputs: 2, row_cache_bytes: 0, ..options() };
+    let world = World::on(&disk, options).await;
+    world.group(1, &[2]).await;
+    let shard = world.shard_of(group());
+    let manifest = || shard.read(|_, records| records.sealed().manifest().clone());
+    while manifest().store_mark().0 == 0 {
+        world.send(text(group(), 2, "sealed")).await;
+        shard.seal().await.unwrap();
+    }
+    let world = world.restart().await;
+    let (sequencer, shard) = (&world.sequencer, world.shard_of(group()));
+
+    let store = StateCache::path(ShardId(0));
+    disk.damage(&store, |bytes| bytes.fill(0xFF));
+    assert_eq!(scrub(sequencer, NodeId(1)).await.scrub_findings, 1);
+    until("the store is rebuilt", || disk.bytes(&store).iter().any(|byte| *byte != 0xFF)).await;
+
+    let path = shard.read(|_, records| records.sealed().segments()[0].path().to_owned());
+    let backup = disk.bytes(&path);
+    disk.flip(&path, IN_FIRST_BLOCK, 1);
+    sequencer.schedule_scrubs(Some(Duration::from_millis(50)), 1 << 20);
+    until("a scheduled scrub finds it", || sequencer.health().unrepaired_segments == 1).await;
+    assert!(shard.troubles().iter().any(|what| what.contains(&path)), "{:?}", shard.troubles());
+    disk.handle().remove(&path).unwrap();
+    disk.handle().create(&path).unwrap().write_at(&backup, 0).unwrap();
+    until("the restored file is used", || sequencer.health().corrupt_segments == 0).await;
+    world.stop().await;
+}
