@@ -50,7 +50,11 @@ impl Segment {
         check.finish()
     }
 
-    fn check_changed_state_rows(self: &Arc<Self>, check: &mut Verifier<'_>, pace: &mut dyn FnMut(u64) -> Result<()>) -> Result<()> {
+    fn check_changed_state_rows(
+        self: &Arc<Self>,
+        check: &mut Verifier<'_>,
+        pace: &mut dyn FnMut(u64) -> Result<()>,
+    ) -> Result<()> {
         let (index, mut rows) = (self.delta_index(), self.delta_rows());
         let mut last: Option<bytes::Bytes> = None;
         while let Some(row) = rows.next().transpose()? {

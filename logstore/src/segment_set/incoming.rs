@@ -51,7 +51,7 @@ impl Arriving {
         let kept = disk.open(&temp_path(info)).and_then(|file| Ok((file.len()?, file)));
         match kept {
             Ok((held, file)) if held <= info.file_bytes => {
-                Ok(Arriving { disk: disk.clone(), info: info.clone(), file, held })
+                Ok(Arriving { disk: disk.clone(), info: info.clone(), path: temp_path(info), file, held })
             }
             _ => Arriving::begin(disk, info),
         }

@@ -23,7 +23,11 @@ use crate::segment::{BlockCache, Segment, SegmentInfo, shard_dir};
 impl SegmentSet {
     /// Opens the file that has the segment's name now, and verifies all of it. `pace` is called as in
     /// [`Segment::verify_paced`].
-    pub fn verify_file(disk: &Arc<dyn Disk>, info: &SegmentInfo, pace: &mut dyn FnMut(u64) -> Result<()>) -> Result<()> {
+    pub fn verify_file(
+        disk: &Arc<dyn Disk>,
+        info: &SegmentInfo,
+        pace: &mut dyn FnMut(u64) -> Result<()>,
+    ) -> Result<()> {
         let cache = Arc::new(BlockCache::new(VERIFY_CACHE_BYTES));
         Arc::new(open_listed(disk, info, &cache)?).verify_paced(pace)
     }

@@ -50,10 +50,12 @@ async fn start_three_nodes() -> Vec<(Arc<Sequencer>, Journal)> {
         listeners.push(listener);
     }
     let start = async |(own, listener): (&ClusterNode, TcpListener)| {
-        let limits = JournalOptions { file_bytes: JOURNAL_FILE_BYTES, held_files_max: HELD_FILES_MAX, ..Default::default() };
+        let limits =
+            JournalOptions { file_bytes: JOURNAL_FILE_BYTES, held_files_max: HELD_FILES_MAX, ..Default::default() };
         let journal = Journal::open(FaultyDisk::new().handle(), limits, Box::new(|_| {})).unwrap();
         let peering = Peering { cluster: HISTORY, node: own.node, nodes: nodes.clone(), tls: None };
-        let opened = Sequencer::open_among(options(own.node), peering, listener, journal.clone(), Arc::new(SystemClock));
+        let opened =
+            Sequencer::open_among(options(own.node), peering, listener, journal.clone(), Arc::new(SystemClock));
         (opened.await.unwrap(), journal)
     };
     timeout(TIMEOUT, join_all(nodes.iter().zip(listeners).map(|node| start(node)))).await.unwrap()

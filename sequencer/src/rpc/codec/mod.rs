@@ -10,8 +10,8 @@ mod forward;
 pub mod fuzz;
 pub(super) mod hold;
 mod join;
-pub(super) mod peers;
 pub(crate) mod maintenance;
+pub(super) mod peers;
 pub(super) mod proposals;
 pub(super) mod raft;
 

@@ -162,7 +162,13 @@ impl ProposalHandler for LeaderEndpoint {
 impl LeaderEndpoint {
     /// Creates the leader's side of forwarding, which passes requests to the shard's local proposer.
     pub(crate) fn new(core: Arc<ShardCore>, group: Group, proposer: Arc<Proposer>) -> Arc<LeaderEndpoint> {
-        Arc::new(LeaderEndpoint { core, group, proposer, elsewhere: LeaderHint::default(), backlog: Backlog::default() })
+        Arc::new(LeaderEndpoint {
+            core,
+            group,
+            proposer,
+            elsewhere: LeaderHint::default(),
+            backlog: Backlog::default(),
+        })
     }
 
     /// The id of the shard whose proposals this handles.
@@ -203,10 +209,12 @@ impl LeaderEndpoint {
                     None => LeaderResponse::not_leader_response(commands),
                 }
             }
-            AcceptedRequest::Read(waiting) => match self.unless_stalled(waiting, self.group.read_index()).await.flatten() {
-                Some(applied) => LeaderResponse { results: vec![Ok(Outcome::Done)], applied },
-                None => LeaderResponse::not_leader_response(1),
-            },
+            AcceptedRequest::Read(waiting) => {
+                match self.unless_stalled(waiting, self.group.read_index()).await.flatten() {
+                    Some(applied) => LeaderResponse { results: vec![Ok(Outcome::Done)], applied },
+                    None => LeaderResponse::not_leader_response(1),
+                }
+            }
             AcceptedRequest::Refused(results) => LeaderResponse::not_leader_response(results),
         }
     }

@@ -166,6 +166,9 @@ impl Sequencer {
 const READ_ONLY: &str = "this node is in read-only recovery mode";
 
 /// Runs `work`, which reads or writes the files of `shard`, on a blocking thread.
-async fn run_blocking<T: Send + 'static>(shard: ShardId, work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+async fn run_blocking<T: Send + 'static>(
+    shard: ShardId,
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
     runtime::blocking(work).await.map_err(|_| Error::Raft { shard, what: "the node is stopping".to_string() })?
 }

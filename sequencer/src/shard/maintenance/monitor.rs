@@ -98,7 +98,11 @@ fn log_changes(node: u64, before: DiskHealth, now: DiskHealth) {
     let sync_time = now.sync_time.unwrap_or_default();
     match (before.is_slow, now.is_slow) {
         (false, true) => {
-            tracing::warn!(node, ?sync_time, "this node's disk is much slower than its peers'; giving up all leaderships")
+            tracing::warn!(
+                node,
+                ?sync_time,
+                "this node's disk is much slower than its peers'; giving up all leaderships"
+            )
         }
         (true, false) => tracing::info!(node, ?sync_time, "this node's disk is no longer slower than its peers'"),
         _ => {}

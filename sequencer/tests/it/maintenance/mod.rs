@@ -60,7 +60,8 @@ impl Node {
         let journal = Journal::open(self.disk.handle(), journal_options, Box::new(|_| {})).unwrap();
         let (node, merge_inputs) = (self.peering.node, self.merge_inputs);
         let options = SequencerOptions { node, shards: 1, merge_inputs, block_cache_bytes: 0, ..options() };
-        let opened = Sequencer::open_among(options, self.peering.clone(), listener, journal.clone(), Arc::new(SystemClock));
+        let opened =
+            Sequencer::open_among(options, self.peering.clone(), listener, journal.clone(), Arc::new(SystemClock));
         self.up = Some((timeout(TIMEOUT, opened).await.unwrap().unwrap(), journal));
     }
 

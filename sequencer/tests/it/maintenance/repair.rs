@@ -107,7 +107,8 @@ async fn a_start_repairs_segments_and_manifests() {
     let (oldest, newest) = (segment_path(&cluster.nodes[2], 0), segment_path(&cluster.nodes[2], 2));
     let (disk, manifest) = (cluster.nodes[2].disk.clone(), Manifest::path(ShardId(0)));
     let remove = |path: &str| disk.handle().remove(path).unwrap();
-    let remove_all = || disk.handle().list(SHARD_DIR).unwrap().iter().for_each(|name| remove(&format!("{SHARD_DIR}/{name}")));
+    let remove_all =
+        || disk.handle().list(SHARD_DIR).unwrap().iter().for_each(|name| remove(&format!("{SHARD_DIR}/{name}")));
     let faults: [&dyn Fn(); 3] = [
         &|| {
             disk.damage(&oldest, |bytes| bytes.truncate(100));

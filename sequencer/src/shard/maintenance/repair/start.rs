@@ -35,7 +35,12 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 impl Maintenance {
     /// Opens a shard's segments and reads its state from them. Corrupt files are repaired first, if other nodes can
     /// supply them.
-    pub(crate) async fn restore(&self, shard: ShardId, cache: Arc<BlockCache>, store_bytes: usize) -> Result<RestoredShard> {
+    pub(crate) async fn restore(
+        &self,
+        shard: ShardId,
+        cache: Arc<BlockCache>,
+        store_bytes: usize,
+    ) -> Result<RestoredShard> {
         let has_peers = !self.peers.nodes().is_empty();
         let mut repaired = None;
         loop {
@@ -55,7 +60,8 @@ impl Maintenance {
                 return Err(error);
             };
             tracing::warn!(shard = shard.0, %error, "cannot load a shard; repairing it from the other nodes");
-            let fetcher = Fetcher { journal: self.journal.clone(), peers: self.peers.clone(), is_stopped: Arc::new(|| false) };
+            let fetcher =
+                Fetcher { journal: self.journal.clone(), peers: self.peers.clone(), is_stopped: Arc::new(|| false) };
             if let Err(cause) = (StartupRepair { shard, path: &path, fetcher, cache: &cache }).run().await {
                 tracing::error!(shard = shard.0, path, %cause, "cannot repair a corrupt file");
                 return Err(error);
@@ -104,7 +110,8 @@ impl StartupRepair<'_> {
         let ours = self.fetcher.write(move || Ok(Manifest::load(&*disk, shard).ok().flatten())).await?;
         let ours = ours.filter(|_| self.path != Manifest::path(shard));
         let manifests = self.fetcher.peers.manifests(shard).await;
-        let mut error = manifests.unreachable.first().copied().map_or(RepairError::NoIntactCopy, RepairError::Unreachable);
+        let mut error =
+            manifests.unreachable.first().copied().map_or(RepairError::NoIntactCopy, RepairError::Unreachable);
         for (node, theirs) in &manifests.found {
             let installed = match self.repaired_manifest(ours.as_ref(), *node, theirs) {
                 Ok(manifest) => self.install(manifest, ours.as_ref(), &manifests).await,
@@ -239,7 +246,9 @@ pub(super) fn mark_for_verification(disk: &dyn Disk, info: &SegmentInfo) -> logs
 pub(super) fn unmark(disk: &dyn Disk, info: &SegmentInfo) -> logstore::Result<()> {
     let path = marker_path(info);
     match disk.remove(&path) {
-        Err(source) if source.kind() != ErrorKind::NotFound => Err(logstore::Error::Io { operation: "remove", path, source }),
+        Err(source) if source.kind() != ErrorKind::NotFound => {
+            Err(logstore::Error::Io { operation: "remove", path, source })
+        }
         _ => Ok(()),
     }
 }
@@ -247,7 +256,8 @@ pub(super) fn unmark(disk: &dyn Disk, info: &SegmentInfo) -> logstore::Result<()
 fn verify_marked_segments(disk: &Arc<dyn Disk>, shard: ShardId) -> logstore::Result<()> {
     let Some(manifest) = Manifest::load(&**disk, shard)? else { return Ok(()) };
     let dir = shard_dir(shard);
-    let names = disk.list(&dir).map_err(|source| logstore::Error::Io { operation: "list", path: dir.clone(), source })?;
+    let names =
+        disk.list(&dir).map_err(|source| logstore::Error::Io { operation: "list", path: dir.clone(), source })?;
     let paths: std::collections::BTreeSet<String> = names.iter().map(|name| format!("{dir}/{name}")).collect();
     let mut marked = manifest.segments().iter().filter(|info| paths.contains(&marker_path(info)));
     marked.try_for_each(|info| SegmentSet::verify_file(disk, info, &mut |_| Ok(())))

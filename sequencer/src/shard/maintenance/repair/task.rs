@@ -131,7 +131,8 @@ impl RepairTask {
 
     /// Verifies the file, and returns what is wrong with it.
     async fn find_corruption(&self, info: &SegmentInfo) -> Result<Option<String>, RepairError> {
-        let (disk, info, is_stopped) = (self.fetcher.journal.disk().clone(), info.clone(), self.fetcher.is_stopped.clone());
+        let (disk, info, is_stopped) =
+            (self.fetcher.journal.disk().clone(), info.clone(), self.fetcher.is_stopped.clone());
         let verify = move || {
             let mut stop_early = |_: u64| if is_stopped() { Err(logstore::Error::Cancelled) } else { Ok(()) };
             match SegmentSet::verify_file(&disk, &info, &mut stop_early) {
@@ -146,7 +147,8 @@ impl RepairTask {
     /// promising of their errors.
     async fn replace(&self, segment: &Arc<Segment>) -> Result<NodeId, RepairError> {
         let manifests = self.fetcher.peers.manifests(self.core.shard()).await;
-        let mut error = manifests.unreachable.first().copied().map_or(RepairError::NoIntactCopy, RepairError::Unreachable);
+        let mut error =
+            manifests.unreachable.first().copied().map_or(RepairError::NoIntactCopy, RepairError::Unreachable);
         for (node, theirs) in manifests.found {
             match self.replace_from(segment, node, theirs).await {
                 Ok(()) => return Ok(node),
