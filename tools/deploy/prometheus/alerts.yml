@@ -85,7 +85,7 @@ groups:
           runbook: docs/operations/runbook.md#skeincorruptdata
 
       - alert: SkeinNodeUnhealthy
-        expr: max by (cluster, instance) (skein_node_unhealthy) > 0
+        expr: skein_node_unhealthy > 0
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -144,14 +144,14 @@ tests:
 
   - interval: 1m
     input_series:
-      - series: 'skein_node_unhealthy{job="skein",cluster="main",instance="a"}'
+      - series: 'skein_node_unhealthy{job="skein",cluster="main",instance="a",reason="slow_disk"}'
         values: 0x20 1x40
     alert_rule_test:
       - { alertname: SkeinNodeUnhealthy, eval_time: 20m }
       - alertname: SkeinNodeUnhealthy
         eval_time: 50m
         exp_alerts:
-          - exp_labels: { cluster: main, instance: a, severity: warning }
+          - exp_labels: { job: skein, cluster: main, instance: a, reason: slow_disk, severity: warning }
             exp_annotations:
               summary: A node avoids leadership because of its disk
               runbook: docs/operations/runbook.md#skeinnodeunhealthy

@@ -26,7 +26,7 @@ def main(work: Path) -> None:
     with cluster(work) as processes, small_node(work, clients, http):
         addresses = [process["http"] for process in processes]
         with scraping(work, {"main": addresses, "small": [http]}) as prometheus:
-            with load(work / "cluster/node-1", processes[3]["clients"], "--rate 200 --batch 1"):
+            with load(work / "cluster", processes[3]["clients"], "--rate 200 --batch 1"):
                 check_healthy_cluster(prometheus, addresses)
                 check_node_failures(prometheus, work / "cluster", addresses)
             with load(work / "small", clients, "--rate max --batch 64 --window 64"):

@@ -14,7 +14,9 @@ from programs import DEPLOY, REPOSITORY, free_address, get, running, wait_for
 RULES = DEPLOY / "prometheus/alerts.yml"
 # Released under this name, so it stays. `skein_stage_cpu_seconds_total` has the same values.
 KNOWN_LINT_PROBLEM = 'skein_stage_cpu_nanoseconds_total use base unit "seconds" instead of "nanoseconds"'
-# Replaces the minutes over which the rules and dashboards take rates.
+# The dashboards' metrics that appear only after an event that the healthy cluster does not have.
+ABSENT_WHILE_HEALTHY = re.compile(r"skein_(push|webhook|rate_limited|requests_shed|damaged_reads)_")
+# Replaces the minutes over which the rules take rates.
 SHORT_RANGE = "10s"
 
 
@@ -71,13 +73,11 @@ def check_metrics_page(address: str) -> None:
 
 def check_dashboards(prometheus: Prometheus) -> None:
     """Every query must be valid, and return data unless it needs a metric whose first event has not happened."""
-    scraped = metric_names(get(prometheus.address, "/api/v1/label/__name__/values"))
     with_data = 0
     for expression in (expressions := list(dashboard_queries())):
         prometheus.query(expression)
-        missing = metric_names(expression) - scraped
-        assert missing <= described_metrics(), expression
-        if not missing:
+        assert metric_names(expression) <= described_metrics(), expression
+        if not ABSENT_WHILE_HEALTHY.search(expression):
             prometheus.wait_for_result(expression.removesuffix(" > 0"))
             with_data += 1
     print(f"{len(expressions)} dashboard queries are valid, and {with_data} return data")
