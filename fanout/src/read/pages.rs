@@ -5,7 +5,7 @@
 
 use std::future::Future;
 
-use logstore::id::{ConversationId, SeqId, TimeMs, UserId};
+use logstore::id::{ConversationId, LogIndex, SeqId, TimeMs, UserId};
 use sequencer::{Record, Result, Shard};
 
 use crate::read::visibility::{Span, VisibleRecords};
@@ -32,6 +32,17 @@ pub(crate) trait RecordSource: Sync {
         reader: UserId,
     ) -> impl Future<Output = Result<u64>> + Send;
 
+    /// Repeats a search for a conversation's first record after log index `cursor` in the segment files, which has
+    /// failed with `error`. The corrupt part may be available from another node now.
+    fn retry_first_above(
+        &self,
+        _conversation: ConversationId,
+        _cursor: LogIndex,
+        error: sequencer::Error,
+    ) -> impl Future<Output = Result<Option<SeqId>>> + Send {
+        std::future::ready(Err(error))
+    }
+
     /// The current time, used to decide whether a message has expired.
     fn now(&self) -> TimeMs {
         TimeMs(0)
@@ -45,6 +56,15 @@ pub(crate) trait RecordSource: Sync {
 }
 
 impl RecordSource for Shard {
+    async fn retry_first_above(
+        &self,
+        conversation: ConversationId,
+        cursor: LogIndex,
+        _: sequencer::Error,
+    ) -> Result<Option<SeqId>> {
+        self.read_segments(move |segments| segments.first_above(conversation, cursor)).await
+    }
+
     async fn records(
         &self,
         conversation: ConversationId,

@@ -267,14 +267,19 @@ impl Backlog {
 
     /// Returns the ranges of missed records that a member may see. For records in segment files, a range may start
     /// slightly too early, so the caller must filter them by log index.
-    fn visible_ranges(
+    async fn visible_ranges(
         &self,
+        source: &impl RecordSource,
         (conversation, visible): (ConversationId, &VisibleRecords),
         sealed: &SegmentSet,
         cursor: LogIndex,
     ) -> sequencer::Result<VisibleRecords> {
         let in_segments = if self.also_sealed { sealed.first_above(conversation, cursor) } else { Ok(None) };
-        let unreadable = |error| sequencer::Error::from(error).of_read(sealed.manifest().shard(), conversation);
+        let in_segments = match in_segments {
+            Ok(first) => Ok(first),
+            Err(error) => Box::pin(source.retry_first_above(conversation, cursor, error.into())).await,
+        };
+        let unreadable = |error: sequencer::Error| error.of_read(sealed.manifest().shard(), conversation);
         let first = in_segments.map_err(unreadable)?.or(self.first);
         Ok(first.map_or_else(VisibleRecords::default, |first| visible.within(first, SeqId(u64::MAX))))
     }
@@ -289,7 +294,7 @@ async fn read_missed_records(
     budget: &mut ReadBudget,
 ) -> sequencer::Result<Vec<Record>> {
     let Some(missed) = missed else { return Ok(Vec::new()) };
-    let backlog = missed.visible_ranges(of, sealed, cursor)?.newest(most);
+    let backlog = missed.visible_ranges(source, of, sealed, cursor).await?.newest(most);
     let mut records = newest_first(source, of.0, &backlog, budget).await?;
     records.reverse();
     strip_hidden(&mut records, of.1);

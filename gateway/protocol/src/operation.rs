@@ -705,6 +705,9 @@ operations! {
         GetNodeChange = 947, "admin.get_node_change", GetNodeChange => NodeChange, Admin, Reads,
             refuses NotAllowed,
             handler admin::membership::progress;
+        /// Makes every node verify its stored files, and repair the corrupt ones.
+        StartScrub = 975, "admin.start_scrub", StartScrub => StartedScrub, Admin, Repeats,
+            handler admin::scrub::start;
         SetWebhook = 950, "webhook.set", SetWebhook => WebhookList, Admin, Repeats,
             refuses TooLong LimitReached,
             limits webhook_name_bytes[SetWebhook.name] webhook_text_bytes[SetWebhook.url SetWebhook.secret] webhooks,

@@ -217,6 +217,13 @@ impl Config {
         require(sequencer.unsealed_bytes_max.0 / 2 >= sequencer.seal_bytes.0, "sequencer.unsealed_bytes_max", || {
             format!("must be at least twice sequencer.seal_bytes ({})", sequencer.seal_bytes)
         })?;
+        require(sequencer.scrub_bytes_per_second.0 >= 1 << 20, "sequencer.scrub_bytes_per_second", || {
+            "must be at least 1MiB".into()
+        })?;
+        let scrub_interval = sequencer.scrub_interval.0;
+        require(scrub_interval.is_zero() || scrub_interval.as_secs() >= 1, "sequencer.scrub_interval", || {
+            "must be 0s (no automatic scrubs) or at least 1s".into()
+        })?;
         require(sequencer.seal_bytes_per_second.0 >= 1 << 20, "sequencer.seal_bytes_per_second", || {
             "must be at least 1MiB".into()
         })?;

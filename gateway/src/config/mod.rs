@@ -271,6 +271,10 @@ pub struct SequencerConfig {
     pub merge_inputs: usize,
     /// Trimmed and recalled data is dropped from segments after this long, unless a compaction drops it sooner.
     pub drop_within: Span,
+    /// Time between scrubs, which verify all stored files in the background. `"0s"` turns automatic scrubs off.
+    pub scrub_interval: Span,
+    /// Rate limit for a scrub, in uncompressed bytes.
+    pub scrub_bytes_per_second: Size,
     /// Memory for caching state rows read from disk, across all shards.
     pub row_cache_bytes: Size,
     /// Memory for caching segment blocks, across all shards.
@@ -431,6 +435,8 @@ impl Default for Config {
                 // Dropping a recalled message rewrites its whole segment, however large. Doing so at most once a day
                 // bounds the cost.
                 drop_within: Span(Duration::from_secs(24 * 3600)),
+                scrub_interval: Span(Duration::from_secs(24 * 3600)),
+                scrub_bytes_per_second: Size(16 << 20),
                 // Three eighths of this cache hold conversation rows of about 100 bytes each, enough for a million
                 // active conversations.
                 row_cache_bytes: Size(256 << 20),

@@ -215,6 +215,8 @@ impl Node {
         };
         require_matching_history_id(sequencer.history(), &ready.identity, &ready.config.data_dir)?;
         sequencer.limit_memory(plan.shard_memory_budget());
+        let scrub_interval = Some(ready.config.sequencer.scrub_interval.0).filter(|interval| !interval.is_zero());
+        sequencer.schedule_scrubs(scrub_interval, ready.config.sequencer.scrub_bytes_per_second.0);
         level::reconcile(&ready.level, &sequencer).await?;
         ready.serve(journal, written, sequencer).await
     }

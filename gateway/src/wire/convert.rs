@@ -327,3 +327,15 @@ pub fn shard_info(status: &ShardStatus) -> proto::ShardInfo {
 pub fn shard_troubles(shard: ShardId, troubles: Vec<String>) -> Option<proto::ShardTroubles> {
     (!troubles.is_empty()).then(|| proto::ShardTroubles { shard: slot(shard), troubles })
 }
+
+/// Converts a node's health.
+pub(crate) fn node_health(health: &sequencer::NodeHealth) -> proto::NodeHealth {
+    proto::NodeHealth {
+        problems: health.problems(),
+        corrupt_segments: health.corrupt_segments,
+        unrepaired_segments: health.unrepaired_segments,
+        scrubbing: health.is_scrubbing,
+        scrubbed_files: health.scrubbed_files,
+        scrub_findings: health.scrub_findings,
+    }
+}

@@ -49,6 +49,7 @@ mod recovery_mode;
 mod released_data;
 mod reload;
 mod removal;
+mod repair;
 mod server;
 mod standalone_gateways;
 mod support;

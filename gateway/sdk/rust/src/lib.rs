@@ -90,9 +90,9 @@ pub use connection::{Connection, Greeting, Options, Push, Pushes, Reply, Welcome
 pub use error::{Error, Refusal, TlsProblem};
 pub use request::{
     BegunErasure, Bot, BotKey, BotWebhook, CompactPlan, ConversationPage, Erasure, GatewayReport, Group, GroupInfo,
-    GroupLink, GroupPending, GroupPin, Member, MemberPage, NodeAction, NodeChange, NodeLevels, NodeMedia, NodeReport,
-    PendingNode, Probe, Profile, Reactor, SealedShard, SendReply, Shard, SweptShard, TransferredLead, Upgrade, Webhook,
-    WokenDevice, avatar_media,
+    GroupLink, GroupPending, GroupPin, Member, MemberPage, NodeAction, NodeChange, NodeHealth, NodeLevels, NodeMedia,
+    NodeReport, PendingNode, Probe, Profile, Reactor, SealedShard, SendReply, Shard, SweptShard, TransferredLead,
+    Upgrade, Webhook, WokenDevice, avatar_media,
 };
 #[cfg(feature = "admin")]
 pub use request::{ExportFile, ExportShard, Exported, IMPORT_BYTES_MAX, ImportLook, ImportPlace, LogFormat};

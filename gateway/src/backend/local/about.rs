@@ -116,6 +116,7 @@ impl NodeInfo {
             level: sequencer.level().0.into(),
             known_level: Level::NEWEST.0.into(),
             shards: sequencer.shards().iter().map(|shard| convert::shard_info(&shard.status())).collect(),
+            health: Some(convert::node_health(&sequencer.health())),
             ..proto::NodeReport::default()
         }
     }

@@ -1,9 +1,10 @@
-//! `skein cluster`: node certificates, bootstrap, status, membership changes, leadership transfer and upgrades.
+//! `skein cluster`: node certificates, bootstrap, status, membership changes, leadership transfer, scrubs and upgrades.
 
 mod ca;
 mod change;
 mod init;
 mod recover;
+mod scrub;
 mod status;
 mod transfer;
 mod upgrade;
@@ -75,6 +76,15 @@ Examples:
 
 A removal cannot be cancelled once the node is retiring. The exit code is then 3.")]
     Cancel(change::NodeArgs),
+    /// Verify all stored files on every node now, and repair the corrupt ones from other nodes
+    #[command(after_help = "\
+Examples:
+  skein cluster scrub --data-dir ./skein-data
+  skein cluster scrub --wait --data-dir ./skein-data
+
+A standalone node is scrubbed too, but can only report corrupt segments. The exit code is 3 if a node was not
+scrubbed, and with --wait 5 if a corrupt segment is not repaired. See docs/operations/repair.md.")]
+    Scrub(scrub::Args),
     /// Transfer leadership of shards to another node and wait for it
     #[command(after_help = "\
 Examples:
@@ -112,6 +122,7 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
         Command::Ca(args) => ca::run(args, &mut printer),
         Command::Init(args) => init::run(args, &mut printer),
         Command::Recover(args) => recover::run(args, &mut printer),
+        Command::Scrub(args) => block_on(scrub::run(args, globals, &mut printer)),
         Command::Status(args) => block_on(status::run(args, globals, &mut printer)),
         Command::Drain(args) => block_on(change::run(args.drain(), globals, &mut printer)),
         Command::Remove(args) => block_on(change::run(args.remove(), globals, &mut printer)),

@@ -33,6 +33,10 @@ struct NodeRow {
     state: Option<String>,
     /// Whether the cluster's plan makes the node a voter, and not only a learner.
     voter: Option<bool>,
+    /// What is wrong with the node's disk or files.
+    problems: Vec<String>,
+    corrupt_segments: u32,
+    scrubbing: bool,
     zone: String,
     roles: Vec<String>,
     version: String,
@@ -69,7 +73,7 @@ impl Row for NodeRow {
         vec![
             self.node.to_string(),
             self.address.clone(),
-            self.describe_state(),
+            self.describe_state() + &self.describe_health(),
             known(self.zone.clone()),
             known(self.roles.join(", ")),
             known(self.version.clone()),
@@ -90,6 +94,15 @@ impl NodeRow {
             (None, false) => format!("UNREACHABLE ({})", self.why),
             (Some(state), true) => format!("{state}{learner}"),
             (Some(state), false) => format!("{state}{learner}, UNREACHABLE ({})", self.why),
+        }
+    }
+
+    fn describe_health(&self) -> String {
+        match self.corrupt_segments {
+            _ if !self.problems.is_empty() => format!(", UNHEALTHY ({})", self.problems.join("; ")),
+            0 if self.scrubbing => ", scrubbing".into(),
+            0 => String::new(),
+            _ => ", repairing".into(),
         }
     }
 
@@ -229,6 +242,9 @@ fn node_row(report: NodeReport) -> NodeRow {
         why: report.unreachable.unwrap_or_default(),
         voter: report.membership.as_ref().map(|change| change.voters.contains(&report.node)),
         state: report.membership.map(|change| change.state),
+        problems: report.health.problems,
+        corrupt_segments: report.health.corrupt_segments,
+        scrubbing: report.health.is_scrubbing,
         zone: report.zone,
         roles: report.roles,
         version: report.version,

@@ -19,7 +19,7 @@ Examples:
 
 Runs as the signed-in user, or as the administrator with --data-dir or --admin-key.
 
-Exit codes: 0 every shard committed, 3 refused, 4 server unreachable.")]
+Exit codes: 0 every shard committed, 3 refused, 4 server unreachable, 5 corruption that is not repaired.")]
 pub struct Args {
     #[command(flatten)]
     admin: AdminArgs,
@@ -36,7 +36,7 @@ struct HealthRow {
     shards_us: Vec<u64>,
     /// Latency of the whole request, measured by this client.
     round_trip_us: u64,
-    /// Problems reported by shards that can still commit writes.
+    /// Problems of the node, and of shards that can still commit writes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     troubles: Vec<String>,
 }
@@ -47,7 +47,7 @@ impl Row for HealthRow {
 
     fn cells(&self) -> Vec<String> {
         vec![
-            "yes".into(),
+            if self.healthy { "yes" } else { "NO" }.into(),
             self.server.clone(),
             self.shards.to_string(),
             format_as_millis(self.durable_append_us),
@@ -65,10 +65,11 @@ pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result
     let probe = connection.probe().await?;
     let round_trip_us = micros(started.elapsed());
     let troubles = probe.troubles.iter().map(|(shard, what)| format!("shard {}: {}", shard.0, what.join("; ")));
-    let troubles = troubles.collect();
+    let troubles = probe.health.problems.iter().cloned().chain(troubles).collect();
     let shards_us: Vec<u64> = probe.shards.iter().map(|took| micros(*took)).collect();
+    let healthy = probe.health.unrepaired_segments == 0;
     printer.one(&HealthRow {
-        healthy: true,
+        healthy,
         server,
         shards: shards_us.len(),
         durable_append_us: micros(probe.durable),
@@ -76,7 +77,8 @@ pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result
         shards_us,
         round_trip_us,
         troubles,
-    })
+    })?;
+    if healthy { Ok(()) } else { Err(Failure::Mismatch(probe.health.problems.join("; "))) }
 }
 
 fn micros(time: Duration) -> u64 {

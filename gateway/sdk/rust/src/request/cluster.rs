@@ -9,7 +9,7 @@ use skein_protocol::operation::Operation;
 use skein_protocol::proto;
 
 use crate::convert::{shard_id, try_convert_all};
-use crate::{Connection, Error, NodeChange, Shard};
+use crate::{Connection, Error, NodeChange, NodeHealth, Shard};
 
 /// A node's status report.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +38,8 @@ pub struct NodeReport {
     pub levels: Option<NodeLevels>,
     /// The node's place in the cluster. `None` for a standalone node, and below format level 5.
     pub membership: Option<NodeChange>,
+    /// The state of the node's disk and files. Empty if the node did not report it.
+    pub health: NodeHealth,
 }
 
 impl TryFrom<proto::NodeReport> for NodeReport {
@@ -51,6 +53,7 @@ impl TryFrom<proto::NodeReport> for NodeReport {
         };
         Ok(NodeReport {
             levels: report.unreachable.is_empty().then_some(levels),
+            health: report.health.map(NodeHealth::from).unwrap_or_default(),
             node: NodeId(report.node),
             address: report.address,
             unreachable: Some(report.unreachable).filter(|why| !why.is_empty()),

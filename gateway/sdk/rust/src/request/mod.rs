@@ -9,6 +9,7 @@ mod conversation;
 #[cfg(feature = "admin")]
 mod export;
 mod group;
+mod health;
 #[cfg(feature = "admin")]
 mod import;
 #[cfg(feature = "admin")]
@@ -30,6 +31,7 @@ pub use conversation::{ConversationPage, SweptShard};
 #[cfg(feature = "admin")]
 pub use export::{ExportFile, ExportShard, Exported};
 pub use group::{Group, GroupInfo, GroupLink, GroupPending, GroupPin, Member, MemberPage};
+pub use health::NodeHealth;
 #[cfg(feature = "admin")]
 pub use import::{IMPORT_BYTES_MAX, ImportLook, ImportPlace};
 #[cfg(feature = "admin")]

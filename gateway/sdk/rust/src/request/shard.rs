@@ -138,6 +138,8 @@ pub struct Probe {
     pub durable: Duration,
     /// Descriptions of the problems on each shard that has problems but can still commit.
     pub troubles: Vec<(ShardId, Vec<String>)>,
+    /// The state of the node's disk and files.
+    pub health: crate::NodeHealth,
 }
 
 impl From<proto::ProbeReply> for Probe {
@@ -146,6 +148,7 @@ impl From<proto::ProbeReply> for Probe {
             shards: reply.took_us.into_iter().map(Duration::from_micros).collect(),
             durable: Duration::from_micros(reply.durable_us),
             troubles: reply.troubles.into_iter().filter_map(shard_problems_from_wire).collect(),
+            health: reply.health.map(Into::into).unwrap_or_default(),
         }
     }
 }

@@ -5,6 +5,7 @@
 pub(crate) mod export;
 pub(crate) mod media_heir;
 pub(crate) mod membership;
+pub(crate) mod scrub;
 pub(crate) mod storage;
 pub(crate) mod upgrade;
 pub(crate) mod webhook;
@@ -131,7 +132,8 @@ pub(super) async fn probe(core: &LocalCore, _: Caller, _: Bytes) -> Answer {
     let troubles = shards.iter().filter_map(|shard| convert::shard_troubles(shard.id(), shard.troubles()));
     let troubles = troubles.collect();
     let lone = shards.first().ok_or_else(|| RequestError::new(Code::Internal, "this node has no shards"))?;
-    Ok(encode(&proto::ProbeReply { took_us, durable_us: measure_commit_latency(lone).await?, troubles }))
+    let (durable_us, health) = (measure_commit_latency(lone).await?, convert::node_health(&core.sequencer().health()));
+    Ok(encode(&proto::ProbeReply { took_us, durable_us, troubles, health: Some(health) }))
 }
 
 async fn measure_commit_latency(shard: &Shard) -> Result<u64, RequestError> {

@@ -180,6 +180,13 @@ fn describe_storage_metrics() {
     );
     describe_counter!("skein_seal_failures_total", "Failed attempts to seal (move journal entries to a segment file)");
     describe_gauge!("skein_seal_stuck", "1 while sealing (moving journal entries to a segment file) is failing");
+    describe_counter!("skein_repairs_total", "Corrupt or missing files that were replaced, by kind of file");
+    describe_counter!("skein_scrubs_total", "Completed scrubs (checks of all stored files)");
+    describe_gauge!("skein_corrupt_segments", "Segments that are quarantined as corrupt and not repaired yet");
+    describe_gauge!(
+        "skein_node_unhealthy",
+        "1 while the node has a slow disk, a full disk, or corruption that it cannot repair, by reason"
+    );
     describe_counter!("skein_merges_total", "Completed compactions");
     describe_counter!("skein_merged_bytes_total", "Bytes of the segments that compaction has written");
     describe_gauge!("skein_merge_stuck", "1 while compaction is failing");

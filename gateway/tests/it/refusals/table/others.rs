@@ -218,6 +218,7 @@ pub const TABLE: &[Refusals] = &[
         ],
     ),
     ("admin.look_at_cluster", &[]),
+    ("admin.start_scrub", &[]),
     ("admin.transfer_leads", &[("boss", r#"{"to": 99}"#, Code::BadField)]),
     ("admin.upgrade_cluster", &[("boss", r#"{"without": [99]}"#, Code::BadField)]),
     ("admin.drain_node", &[("boss", r#"{"node": 1}"#, Code::NotAllowed)]),

@@ -1,0 +1,48 @@
+//! The health of a node's disk and files, and scrubs.
+
+use skein_ids::NodeId;
+use skein_protocol::operation::Operation;
+use skein_protocol::proto;
+
+use crate::{Connection, Error};
+
+/// The state of a node's disk and of the files on it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NodeHealth {
+    /// Descriptions of what is wrong with the node. Empty if it is healthy.
+    pub problems: Vec<String>,
+    /// The number of segments that are quarantined as corrupt.
+    pub corrupt_segments: u32,
+    /// The number of quarantined segments that an attempt has failed to repair.
+    pub unrepaired_segments: u32,
+    /// Whether a scrub (a check of all stored files) is running or has been requested.
+    pub is_scrubbing: bool,
+    /// The number of files that the current or last scrub has checked.
+    pub scrubbed_files: u32,
+    /// The number of corrupt or missing files that the current or last scrub has found.
+    pub scrub_findings: u32,
+}
+
+impl From<proto::NodeHealth> for NodeHealth {
+    fn from(health: proto::NodeHealth) -> NodeHealth {
+        NodeHealth {
+            problems: health.problems,
+            corrupt_segments: health.corrupt_segments,
+            unrepaired_segments: health.unrepaired_segments,
+            is_scrubbing: health.scrubbing,
+            scrubbed_files: health.scrubbed_files,
+            scrub_findings: health.scrub_findings,
+        }
+    }
+}
+
+impl Connection {
+    /// Starts a scrub on every node. Returns the nodes on which it could not be started, each with the reason.
+    /// [`Connection::look_at_cluster`] reports the progress.
+    pub async fn start_scrub(&self) -> Result<Vec<(NodeId, String)>, Error> {
+        let started: proto::StartedScrub = self.call(Operation::StartScrub, &proto::StartScrub {}).await?;
+        let failed = started.nodes.into_iter().filter(|start| !start.failure.is_empty());
+        Ok(failed.map(|start| (NodeId(start.node), start.failure)).collect())
+    }
+}

@@ -1,0 +1,92 @@
+//! `skein cluster scrub`: makes every node verify its stored files now.
+
+use std::time::Duration;
+
+use clap::Args as ClapArgs;
+use gateway::client::NodeReport;
+use logstore::id::NodeId;
+use serde::Serialize;
+
+use crate::common::admin::{AdminArgs, connect};
+use crate::common::exit::Failure;
+use crate::common::output::{Globals, Printer, Row};
+
+/// The interval between requests for the scrub's progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Arguments of `skein cluster scrub`.
+#[derive(ClapArgs)]
+pub struct Args {
+    /// Wait until every node has checked its files and has tried to repair them
+    #[arg(long)]
+    wait: bool,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+/// Output row for a node.
+#[derive(Serialize)]
+struct ScrubRow {
+    node: u64,
+    finished: bool,
+    checked_files: u32,
+    corrupt_files: u32,
+    unrepaired_segments: u32,
+    /// Why the node does not scrub, or its progress is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failure: Option<String>,
+}
+
+impl Row for ScrubRow {
+    const COLUMNS: &'static [&'static str] = &["node", "scrub", "files checked", "corrupt", "not repaired"];
+
+    fn cells(&self) -> Vec<String> {
+        let state = match &self.failure {
+            Some(failure) => format!("FAILED ({failure})"),
+            None if self.finished => "finished".into(),
+            None => "running".into(),
+        };
+        let counts = [self.checked_files, self.corrupt_files, self.unrepaired_segments].map(|count| count.to_string());
+        [self.node.to_string(), state].into_iter().chain(counts).collect()
+    }
+}
+
+/// Starts the scrub, and prints each node's progress or result.
+pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+    let not_started = connect(&args.admin, globals).await?.0.start_scrub().await?;
+    loop {
+        // Connect anew, because a scrub can outlast an administrator's token.
+        let (reports, _) = connect(&args.admin, globals).await?.0.look_at_cluster().await?;
+        let rows: Vec<ScrubRow> = reports.into_iter().map(|report| scrub_row(report, &not_started)).collect();
+        if !args.wait || rows.iter().all(|row| row.finished || row.failure.is_some()) {
+            printer.list(&rows)?;
+            return verdict(&rows, args.wait);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn scrub_row(report: NodeReport, not_started: &[(NodeId, String)]) -> ScrubRow {
+    let refusal = not_started.iter().find(|(node, _)| *node == report.node).map(|(_, why)| why.clone());
+    let (failure, health) = (refusal.or(report.unreachable), report.health);
+    ScrubRow {
+        node: report.node.0,
+        finished: failure.is_none() && !health.is_scrubbing && health.corrupt_segments == health.unrepaired_segments,
+        checked_files: health.scrubbed_files,
+        corrupt_files: health.scrub_findings,
+        unrepaired_segments: health.unrepaired_segments,
+        failure,
+    }
+}
+
+fn verdict(rows: &[ScrubRow], has_waited: bool) -> Result<(), Failure> {
+    if has_waited && rows.iter().any(|row| row.unrepaired_segments > 0) {
+        return Err(Failure::Mismatch(
+            "some corrupt segments are not repaired; `skein cluster status` says why".into(),
+        ));
+    }
+    match rows.iter().find(|row| row.failure.is_some()) {
+        Some(row) => Err(Failure::Refused(anyhow::anyhow!("node {} was not scrubbed", row.node))),
+        None => Ok(()),
+    }
+}
