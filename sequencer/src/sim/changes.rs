@@ -19,7 +19,9 @@ const STAGE_TIMEOUT: Duration = Duration::from_secs(180);
 /// How often the operator looks at the cluster. A step of a change takes longer, because it needs a sync.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
 /// The longest undisturbed time between two random faults.
-const CALM_MS_MAX: u64 = 3_000;
+const CALM_MS_MAX: u64 = 2_000;
+/// The longest time from the beginning of a stage to its first random fault.
+const FIRST_FAULT_MS_MAX: u64 = 300;
 
 /// What happens to the cluster while the operator waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,6 +82,13 @@ impl Operator {
             }
             Simulation::sleep(SAMPLE_INTERVAL).await;
         }
+    }
+
+    /// Waits until every node is open and has the map.
+    pub(crate) async fn wait_until_all_have_the_map(&mut self) {
+        let has_map = |cluster: &Cluster, node: NodeId| cluster.open.get(node).is_some_and(|node| node.cluster_map().is_some());
+        let all_have = |cluster: &Cluster| cluster.nodes().iter().all(|node| has_map(cluster, *node));
+        self.wait_until(NodeId(1), "all nodes have the map", all_have).await;
     }
 
     /// Adds a node, and waits until it is in service.
@@ -172,6 +181,8 @@ impl Operator {
     /// Injects faults until `holds` is true. `subject` is the node that is being changed.
     pub(crate) async fn wait_until(&mut self, subject: NodeId, what: &str, holds: impl Fn(&Cluster) -> bool) {
         let deadline = Simulation::elapsed() + STAGE_TIMEOUT;
+        // An undisturbed stage takes less than a second, so the first fault must come early.
+        self.next_fault_at = Simulation::elapsed() + Duration::from_millis(Simulation::draw() % FIRST_FAULT_MS_MAX);
         loop {
             let version = self.cluster.newest_map().map_or(0, |map| map.version()).max(self.step.0);
             let step = (version, self.cluster.observe_memberships());

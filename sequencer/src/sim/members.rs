@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use logstore::Journal;
+use logstore::{Journal, Manifest};
 use logstore::id::{NodeId, ReplicaId, ShardId};
 use logstore::io::faulty::FaultyDisk;
 use parking_lot::Mutex;
@@ -88,6 +88,12 @@ impl Cluster {
     /// Whether a node has learned of its removal, and has deleted its replicas.
     pub(crate) fn has_left(&self, node: NodeId) -> bool {
         self.machines[&node].files.as_ref().is_some_and(|files| files.lock().is_removed)
+    }
+
+    /// Whether a node's disk has a segment of `shard`.
+    pub(crate) fn has_segments(&self, node: NodeId, shard: ShardId) -> bool {
+        let manifest = Manifest::load(&*self.machines[&node].disk.handle(), shard).unwrap();
+        manifest.is_some_and(|manifest| !manifest.segments().is_empty())
     }
 
     /// The newest map that a running node has.

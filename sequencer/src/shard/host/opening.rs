@@ -1,10 +1,13 @@
 //! Opens a node's shards: replays their logs, elects or finds their leaders, and starts their background tasks.
 //!
 //! Invariants: a replica answers its peers as soon as its Raft group is running, because elections depend on that. A
-//! shard's background tasks start only after all committed entries have been applied.
+//! shard's background tasks start only after all committed entries have been applied. A shard that has got that far writes
+//! its segments while others still catch up, which can take hours on a node that joins.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use futures::future::{BoxFuture, try_join_all};
 use logstore::Journal;
@@ -36,6 +39,9 @@ use crate::{Clock, Command, Error, Outcome, Result, runtime};
 /// cache holds mostly interior B-tree pages.
 const ROW_CACHE_TO_PAGE_CACHE_RATIO: usize = 8;
 
+/// While a start waits for one shard, it checks at this interval whether others have recovered.
+const RECOVERY_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
 /// The other nodes on which the shards have replicas.
 pub(crate) struct RemoteReplicas {
     /// The voters of every shard in a new cluster. Empty for a standalone node.
@@ -65,6 +71,22 @@ struct StartedShard {
     group: Group,
 }
 
+/// The shards that have recovered during a start, and their tasks. They stop if the start fails or is abandoned.
+#[derive(Default)]
+struct RecoveredShards {
+    shards: Vec<Arc<Shard>>,
+    running: RunningTasks,
+}
+
+impl Drop for RecoveredShards {
+    fn drop(&mut self) {
+        for shard in &self.shards {
+            shard.close();
+            shard.core.stop();
+        }
+    }
+}
+
 /// Opens a node's replicas, and owns what they share.
 pub(crate) struct ShardOpener {
     pub(super) options: SequencerOptions,
@@ -85,6 +107,7 @@ pub(crate) struct ShardOpener {
     /// The task that polls the peers' clocks. `None` on a standalone node.
     _clock_polling: Option<PollGuard>,
     ticker: Ticker,
+    sealing: SealingOptions,
     pub(super) maintenance: Arc<Maintenance>,
     startup: Startup,
 }
@@ -110,6 +133,7 @@ impl ShardOpener {
         Ok(ShardOpener {
             replica: ReplicaId::new(options.node, 0),
             is_new: false,
+            sealing: SealingOptions { turns: BuildPermits::new(), bytes_per_second: options.seal_bytes_per_second },
             meta: Arc::default(),
             options,
             restored_from,
@@ -145,20 +169,19 @@ impl ShardOpener {
     }
 
     async fn open_shards(self: Arc<Self>) -> Result<Sequencer> {
-        let mut started = self.start_all().await?;
-        started.sort_by_key(|started| started.core.shard());
-        let plan = self.shard_layout(&started);
-        let mut running = RunningTasks { replicas: self.others.replicas.clone(), ..RunningTasks::default() };
-        running.memory.blocks = Some(self.cache.clone());
-        let shards: Vec<Arc<Shard>> = started.into_iter().map(|s| self.start_proposer(s, &mut running)).collect();
-        for shard in &shards {
+        let mut recovered = self.start_all().await?;
+        recovered.shards.sort_by_key(|shard| shard.id());
+        let plan = self.shard_layout(&recovered.shards);
+        for shard in &recovered.shards {
             plan.initialize(shard).await?;
         }
-        let history = self.switch_to_new_history_id(plan.history(), &shards).await?;
+        let history = self.switch_to_new_history_id(plan.history(), &recovered.shards).await?;
+        let table = bucket_table(&recovered.shards)?;
+        let (shards, mut running) = (std::mem::take(&mut recovered.shards), std::mem::take(&mut recovered.running));
+        (running.replicas, running.opener) = (self.others.replicas.clone(), Some(self.clone()));
+        running.memory.blocks = Some(self.cache.clone());
         self.spawn_background_tasks(&shards, &mut running);
         let cutter = Arc::new(Snapshotter::new(self.options.node, shards.clone(), &self.others));
-        running.opener = Some(self.clone());
-        let table = bucket_table(&shards)?;
         let running = Mutex::new(running);
         Ok(Sequencer {
             shards,
@@ -177,7 +200,8 @@ impl ShardOpener {
         let started = self.load_replica(ShardId::META).await?;
         self.register(&started.group);
         let shard = self.start_proposer(started, running);
-        self.spawn_sealing_tasks(&shard, &self.sealing_options(), running);
+        self.spawn_segment_writers(&shard, running);
+        self.spawn_sealing_triggers(&shard, running);
         Ok(shard)
     }
 
@@ -187,26 +211,27 @@ impl ShardOpener {
         running.maintenance = Some(self.maintenance.clone());
         let carrier = Arc::new(LocalEffectDelivery::default());
         carrier.set_shards(shards.to_vec());
-        let (gate, sealing) = (self.others.replicas.effect_gate(), self.sealing_options());
+        let gate = self.others.replicas.effect_gate();
         for shard in shards {
             running.others.push(runtime::spawn(outbox::run_delivery(shard.clone(), carrier.clone(), gate.clone())));
-            self.spawn_sealing_tasks(shard, &sealing, running);
+            self.spawn_sealing_triggers(shard, running);
         }
         let (journal, transport) = (self.journal.clone(), self.others.transport.clone());
         let erasures = sealing::see_erasures_through(shards.to_vec(), self.meta.clone(), journal, transport);
         running.others.push(runtime::spawn(erasures));
     }
 
-    fn sealing_options(&self) -> SealingOptions {
-        SealingOptions { turns: BuildPermits::new(), bytes_per_second: self.options.seal_bytes_per_second }
+    /// Starts the tasks that carry out the `Seal` and `Merge` commands in a shard's log.
+    fn spawn_segment_writers(&self, shard: &Arc<Shard>, running: &mut RunningTasks) {
+        running.others.push(runtime::spawn(sealing::run(shard.clone(), self.sealing.clone())));
+        running.others.push(runtime::spawn(sealing::run_merges(shard.clone(), self.sealing.clone())));
     }
 
-    fn spawn_sealing_tasks(&self, shard: &Arc<Shard>, sealing: &SealingOptions, running: &mut RunningTasks) {
+    /// Starts the tasks that propose `Seal` and `Merge` commands while this node leads the shard.
+    fn spawn_sealing_triggers(&self, shard: &Arc<Shard>, running: &mut RunningTasks) {
         let when = SealPolicy { bytes: self.options.seal_bytes, age_ms: self.options.seal_age.as_millis() as u64 };
         running.others.push(runtime::spawn(sealing::propose_seals(shard.clone(), when)));
-        running.others.push(runtime::spawn(sealing::run(shard.clone(), sealing.clone())));
         running.others.push(runtime::spawn(sealing::propose_merges(shard.clone(), shard.merge_when.clone())));
-        running.others.push(runtime::spawn(sealing::run_merges(shard.clone(), sealing.clone())));
     }
 
     /// Gives the new history id (the id of the data's timeline) to restored shards that still have the backup's id.
@@ -237,28 +262,43 @@ impl ShardOpener {
     /// Starts the shards found in the journal, then any other shards listed in their bucket table (the map from hash
     /// ranges to shards). In a cluster, all initial shards start concurrently. If they started one at a time, nodes
     /// could wait for different shards and deadlock.
-    async fn start_all(self: &Arc<Self>) -> Result<Vec<StartedShard>> {
+    async fn start_all(self: &Arc<Self>) -> Result<RecoveredShards> {
         let mut found: BTreeSet<ShardId> = self.stored_data_shards().collect();
         if self.others.voters.len() > 1 {
             found.extend(self.shard_layout(&[]).shards());
         }
-        let mut started = self.start_shards(found.clone()).await?;
-        let missing = self.shard_layout(&started).shards().filter(|id| !found.contains(id)).collect();
-        started.extend(self.start_shards(missing).await?);
-        Ok(started)
+        let mut recovered = RecoveredShards::default();
+        self.start_shards(found.clone(), &mut recovered).await?;
+        let missing = self.shard_layout(&recovered.shards).shards().filter(|id| !found.contains(id)).collect();
+        self.start_shards(missing, &mut recovered).await?;
+        Ok(recovered)
     }
 
-    /// Replays the given shards and starts their Raft groups, concurrently.
-    async fn start_shards(self: &Arc<Self>, ids: BTreeSet<ShardId>) -> Result<Vec<StartedShard>> {
-        let started = try_join_all(ids.into_iter().map(|id| self.start_shard(id))).await?;
-        for one in &started {
+    /// Replays the given shards and starts their Raft groups, concurrently. Adds each to `recovered` once it has applied
+    /// everything committed.
+    async fn start_shards(self: &Arc<Self>, ids: BTreeSet<ShardId>, recovered: &mut RecoveredShards) -> Result<()> {
+        let mut waiting = VecDeque::from(try_join_all(ids.into_iter().map(|id| self.start_shard(id))).await?);
+        for one in &waiting {
             one.group.initialize(&self.others.voters).await?;
         }
-        for one in &started {
-            one.group.wait_until_recovered().await?;
-            self.startup.mark_recovered(one.core.shard());
+        while let Some(next) = waiting.pop_front() {
+            let group = next.group.clone();
+            let mut recovery = pin!(group.wait_until_recovered());
+            while runtime::within(RECOVERY_CHECK_INTERVAL, &mut recovery).await.transpose()?.is_none() {
+                let (done, behind): (VecDeque<_>, _) = waiting.into_iter().partition(|one| one.group.is_recovered());
+                done.into_iter().for_each(|one| self.add_recovered(one, recovered));
+                waiting = behind;
+            }
+            self.add_recovered(next, recovered);
         }
-        Ok(started)
+        Ok(())
+    }
+
+    fn add_recovered(&self, started: StartedShard, recovered: &mut RecoveredShards) {
+        self.startup.mark_recovered(started.core.shard());
+        let shard = self.start_proposer(started, &mut recovered.running);
+        self.spawn_segment_writers(&shard, &mut recovered.running);
+        recovered.shards.push(shard);
     }
 
     /// Asks the peers on the caller's task, so that the wait for them ends if the start is abandoned.
@@ -351,8 +391,8 @@ impl ShardOpener {
 
     /// Returns the shard layout stored in the replayed shards, or the layout of a new cluster. A crash during bootstrap
     /// can leave some shards uninitialized; they are then initialized with the same layout as the others.
-    fn shard_layout(&self, started: &[StartedShard]) -> ShardLayout {
-        let found = started.iter().find_map(|s| ShardLayout::from_shard_state(&s.core));
+    fn shard_layout(&self, shards: &[Arc<Shard>]) -> ShardLayout {
+        let found = shards.iter().find_map(|shard| ShardLayout::from_shard_state(&shard.core));
         found.unwrap_or_else(|| ShardLayout::new(self.options.history, self.options.shards))
     }
 }

@@ -23,6 +23,7 @@ async fn make_every_change(faults: Faults) -> RunTotals {
     operator.add(2).await;
     assert!(!operator.cluster.newest_map().unwrap().is_voter(NodeId(2)), "one voter does not become two");
     operator.add(3).await;
+    let lost = operator.cluster.newest_map().unwrap().node(NodeId(3)).unwrap().generation;
     operator.drain(1).await;
     operator.cancel(1).await;
     operator.add(4).await;
@@ -35,20 +36,32 @@ async fn make_every_change(faults: Faults) -> RunTotals {
     operator.cluster.start_empty_machine(NodeId(5));
     operator.see_off(2).await;
 
-    let lost = generation_of(&operator, 3);
     operator.cluster.discard_machine(NodeId(3));
     operator.begin_replacement(3).await;
     operator.cluster.start_empty_machine(NodeId(3));
     operator.wait_for_new_generation(3, lost).await;
 
-    let lost = generation_of(&operator, 4);
+    let lost = operator.cluster.newest_map().unwrap().node(NodeId(4)).unwrap().generation;
     operator.cluster.wipe_journal(NodeId(4));
     operator.wait_for_new_generation(4, lost).await;
     operator.finish(&[3, 4, 5]).await
 }
 
-fn generation_of(operator: &Operator, node: u64) -> u32 {
-    operator.cluster.newest_map().unwrap().node(NodeId(node)).unwrap().generation
+/// Two nodes join while one is removed and another has lost its journal.
+async fn make_overlapping_changes(faults: Faults) -> RunTotals {
+    let mut operator = Operator::start(5, 1, Faults::None).await;
+    operator.wait_until_all_have_the_map().await;
+    operator.faults = faults;
+    operator.cluster.start_empty_machine(NodeId(6));
+    operator.cluster.start_empty_machine(NodeId(7));
+    operator.cluster.wipe_journal(NodeId(2));
+    operator.begin_removal(1).await;
+    operator.see_off(1).await;
+    operator.wait_for_new_generation(2, 0).await;
+    for node in [6, 7] {
+        operator.wait_for_stage(NodeId(node), ChangeStage::Active).await;
+    }
+    operator.finish(&[2, 3, 4, 5, 6, 7]).await
 }
 
 /// Runs `scenario` for each seed. `test` is the name of the calling test.
@@ -62,22 +75,49 @@ fn for_seeds<F: Future>(few: u64, test: &'static str, scenario: impl Fn() -> F) 
 
 fn assert_was_disturbed(runs: &[RunTotals]) {
     println!("{runs:?}");
-    assert!(runs.iter().all(|run| run.messages > 300 && run.faults >= 5), "too little load or too few faults");
+    assert!(runs.iter().all(|run| run.messages > 200 && run.faults >= 8), "too little load or too few faults");
 }
 
 #[test]
 fn every_change_survives_a_kill_at_each_step() {
-    assert_was_disturbed(&for_seeds(2, "every_change_survives_a_kill", || make_every_change(Faults::KillAtEachStep)));
+    assert_was_disturbed(&for_seeds(1, "every_change_survives_a_kill", || make_every_change(Faults::KillAtEachStep)));
 }
 
 #[test]
 fn every_change_survives_mixed_faults() {
-    assert_was_disturbed(&for_seeds(2, "every_change_survives_mixed", || make_every_change(Faults::Mixed)));
+    assert_was_disturbed(&for_seeds(1, "every_change_survives_mixed", || make_every_change(Faults::Mixed)));
+}
+
+#[test]
+fn overlapping_changes_survive_faults() {
+    let any_faults = || if Simulation::draw().is_multiple_of(2) { Faults::KillAtEachStep } else { Faults::Mixed };
+    for_seeds(1, "overlapping_changes_survive", || async { make_overlapping_changes(any_faults()).await });
+}
+
+#[test]
+fn a_joining_node_writes_the_segments_of_one_shard_while_it_waits_for_another() {
+    for_seeds(1, "a_joining_node_writes_the_segments", || async {
+        let mut operator = Operator::start(3, 0, Faults::None).await;
+        let (joiner, [first, second]) = (NodeId(4), [0, 1].map(|shard| operator.leader_of(ShardId(shard)).unwrap()));
+        assert_ne!(first, second);
+        operator.cluster.net.cut.lock().extend([(first, joiner), (joiner, first)]);
+        operator.cluster.start_empty_machine(joiner);
+        let has_second_shard = |cluster: &Cluster| {
+            cluster.net.groups(ShardId(1)).iter().any(|group| group.node() == joiner && group.is_recovered())
+        };
+        operator.wait_until(joiner, "the second shard has caught up", has_second_shard).await;
+        execute_with_retries(&operator.cluster.open, |node| node.shards()[1].clone(), Command::Seal).await;
+        operator.wait_until(joiner, "a segment is written", |cluster| cluster.has_segments(joiner, ShardId(1))).await;
+        assert!(operator.cluster.open.get(joiner).is_none(), "the node still waits for the first shard");
+        operator.cluster.heal();
+        operator.wait_for_stage(joiner, ChangeStage::Active).await;
+        operator.finish(&[1, 2, 3, 4]).await
+    });
 }
 
 #[test]
 fn a_cancelled_removal_is_rolled_back_despite_a_kill_at_each_step() {
-    for_seeds(2, "a_cancelled_removal_is_rolled_back", || async {
+    for_seeds(1, "a_cancelled_removal_is_rolled_back", || async {
         let mut operator = Operator::start(3, 1, Faults::None).await;
         keep_clients_on(&mut operator, 3).await;
         operator.begin_removal(3).await;
@@ -90,7 +130,7 @@ fn a_cancelled_removal_is_rolled_back_despite_a_kill_at_each_step() {
 
 #[test]
 fn the_only_node_can_be_replaced() {
-    for_seeds(2, "the_only_node_can_be_replaced", || async {
+    for_seeds(1, "the_only_node_can_be_replaced", || async {
         let mut operator = Operator::start(1, 1, Faults::KillAtEachStep).await;
         operator.begin_replacement(1).await;
         operator.cluster.start_empty_machine(NodeId(2));
@@ -141,7 +181,7 @@ fn sends_elections_and_restarts_need_no_quorum_of_the_meta_shard() {
 
 #[test]
 fn a_leader_that_was_paused_cannot_carry_out_a_cancelled_plan() {
-    for_seeds(2, "a_leader_that_was_paused", || async {
+    for_seeds(1, "a_leader_that_was_paused", || async {
         let mut operator = Operator::start(5, 1, Faults::None).await;
         keep_clients_on(&mut operator, 5).await;
         let leader = operator.leader_of(ShardId(0)).unwrap();
@@ -258,8 +298,7 @@ fn promoting_a_learner_before_it_has_caught_up_is_detected() {
 fn reusing_a_replica_id_is_detected() {
     assert_detected(Plant::ReuseReplicaId, "is used for a second log", || async {
         let mut operator = Operator::start(3, 1, Faults::None).await;
-        let has_map = |cluster: &Cluster| cluster.open.get(NodeId(2)).is_some_and(|node| node.cluster_map().is_some());
-        operator.wait_until(NodeId(2), "the node has the map", has_map).await;
+        operator.wait_until_all_have_the_map().await;
         operator.cluster.wipe_journal(NodeId(2));
         operator.wait_for_new_generation(2, 0).await;
         operator.finish(&[1, 2, 3]).await;

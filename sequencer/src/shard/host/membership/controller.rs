@@ -31,7 +31,7 @@ impl Membership {
         let mut down = Vec::new();
         for record in map.nodes().iter().filter(|record| record.state == NodeState::Draining) {
             // A controller that has just started has not heard from any node yet, so it also asks.
-            if !self.clock.has_responded_recently(record.node) && !self.answers(record.node).await {
+            if !self.clock.has_responded_recently(record.node) && self.health_of(record.node).await.is_none() {
                 down.push(record.node);
             }
         }

@@ -31,9 +31,9 @@ use tokio::sync::{Notify, oneshot, watch};
 use super::opening::ShardOpener;
 use crate::cluster::ClusterMap;
 use crate::raft::clock::ClusterClock;
-use crate::raft::transport::Transport;
 use crate::rpc::{NodeLevel, PeerDirectory};
 use crate::runtime::{self, Task};
+use crate::shard::maintenance::Maintenance;
 use crate::shard::{Sequencer, Shard};
 
 /// The delay before a task checks again a condition that it waits for during a change, or repeats a failed step.
@@ -59,7 +59,7 @@ pub(crate) struct MemberIdentity {
 /// The state that the membership tasks of one node share.
 pub(crate) struct Membership {
     identity: MemberIdentity,
-    transport: Option<Arc<dyn Transport>>,
+    maintenance: Arc<Maintenance>,
     clock: Arc<ClusterClock>,
     /// Set once the data shards are open.
     data_shards: OnceLock<Vec<Arc<Shard>>>,
@@ -83,7 +83,7 @@ impl Membership {
     pub(crate) fn new(identity: MemberIdentity, opener: &ShardOpener) -> Arc<Membership> {
         Arc::new(Membership {
             identity,
-            transport: opener.others.transport.clone(),
+            maintenance: opener.maintenance.clone(),
             clock: opener.clock.clone(),
             data_shards: OnceLock::new(),
             meta: opener.meta.clone(),

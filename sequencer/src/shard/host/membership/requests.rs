@@ -14,12 +14,12 @@ use super::meta::{current_map, peer_list};
 use crate::cluster::{Change, ChangeProgress, ChangeRefused, ClusterMap, Health, admission, change};
 use crate::rpc::{Admission, JoinCall, JoinError};
 use crate::shard::{Sequencer, Shard};
-use crate::{Command, Level, MapStep, Outcome, PeerList, runtime};
+use crate::{Command, Level, MapStep, NodeHealth, Outcome, PeerList, runtime};
 
 /// How often a write is attempted when other writers get in between.
 const WRITE_ATTEMPTS_MAX: usize = 16;
 /// A node that does not answer within this time counts as down when a change is checked.
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a change waits for the first map, which appears moments after an upgrade or a start.
 const FIRST_MAP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -107,20 +107,19 @@ impl Membership {
 
     /// Asks every node of the map for its condition.
     async fn check_health(&self, map: &ClusterMap) -> Health {
-        let nodes: Vec<NodeId> = map.nodes().iter().map(|record| record.node).collect();
-        let answers = join_all(nodes.iter().map(|node| self.answers(*node))).await;
-        let answering = nodes.into_iter().zip(answers).filter(|(_, answers)| *answers).map(|(node, _)| node).collect();
-        Health { answering, ..Health::default() }
+        let ask = |node: NodeId| async move { Some((node, self.health_of(node).await?)) };
+        let reports = join_all(map.nodes().iter().map(|record| ask(record.node))).await;
+        let mut health = Health::default();
+        for (node, report) in reports.into_iter().flatten() {
+            health.answering.insert(node);
+            health.full.extend(report.is_disk_full.then_some(node));
+        }
+        health
     }
 
-    /// Whether `node` answers a call now.
-    pub(super) async fn answers(&self, node: NodeId) -> bool {
-        match &self.transport {
-            Some(transport) if node != self.node() => {
-                runtime::within(HEALTH_TIMEOUT, transport.read_clock(node)).await.flatten().is_some()
-            }
-            _ => node == self.node(),
-        }
+    /// A node's report on its condition. `None` if it does not answer now.
+    pub(super) async fn health_of(&self, node: NodeId) -> Option<NodeHealth> {
+        runtime::within(HEALTH_TIMEOUT, self.maintenance.health_of(node)).await?.ok()
     }
 }
 
