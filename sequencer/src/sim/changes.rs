@@ -86,7 +86,8 @@ impl Operator {
 
     /// Waits until every node is open and has the map.
     pub(crate) async fn wait_until_all_have_the_map(&mut self) {
-        let has_map = |cluster: &Cluster, node: NodeId| cluster.open.get(node).is_some_and(|node| node.cluster_map().is_some());
+        let has_map =
+            |cluster: &Cluster, node: NodeId| cluster.open.get(node).is_some_and(|node| node.cluster_map().is_some());
         let all_have = |cluster: &Cluster| cluster.nodes().iter().all(|node| has_map(cluster, *node));
         self.wait_until(NodeId(1), "all nodes have the map", all_have).await;
     }

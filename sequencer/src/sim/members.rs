@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use logstore::{Journal, Manifest};
 use logstore::id::{NodeId, ReplicaId, ShardId};
 use logstore::io::faulty::FaultyDisk;
+use logstore::{Journal, Manifest};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -90,9 +90,14 @@ impl Cluster {
         self.machines[&node].files.as_ref().is_some_and(|files| files.lock().is_removed)
     }
 
+    /// A machine's disk.
+    pub(crate) fn disk(&self, node: NodeId) -> &FaultyDisk {
+        &self.machines[&node].disk
+    }
+
     /// Whether a node's disk has a segment of `shard`.
     pub(crate) fn has_segments(&self, node: NodeId, shard: ShardId) -> bool {
-        let manifest = Manifest::load(&*self.machines[&node].disk.handle(), shard).unwrap();
+        let manifest = Manifest::load(&*self.disk(node).handle(), shard).unwrap();
         manifest.is_some_and(|manifest| !manifest.segments().is_empty())
     }
 

@@ -242,6 +242,23 @@ fn a_removal_that_would_lose_the_quorum_is_refused_and_changes_nothing() {
 }
 
 #[test]
+fn a_node_with_a_full_disk_is_refused_as_a_replacement() {
+    for_seeds(1, "a_node_with_a_full_disk", || async {
+        let (mut operator, full) = (Operator::start(3, 0, Faults::None).await, NodeId(3));
+        operator.wait_until_all_have_the_map().await;
+        operator.cluster.disk(full).set_capacity(0);
+        execute_with_retries(&operator.cluster.open, |node| node.shards()[0].clone(), Command::Seal).await;
+        let is_full = |cluster: &Cluster| cluster.open.get(full).unwrap().health().is_disk_full;
+        operator.wait_until(full, "the disk is full", is_full).await;
+        let change = Change::Replace { node: NodeId(2), with: Some(full), media: MediaDisposition::NoFiles };
+        assert_eq!(operator.request_once(change).await, Err(ChangeRefused::TargetFull(full)));
+        operator.cluster.disk(full).heal();
+        operator.wait_until(full, "the disk has space", |cluster| !is_full(cluster)).await;
+        operator.finish(&[1, 2, 3]).await
+    });
+}
+
+#[test]
 fn an_erasure_seals_the_meta_shard_and_its_map_is_then_read_from_segments() {
     for_seeds(1, "an_erasure_seals_the_meta_shard", || async {
         let mut operator = Operator::start(3, 1, Faults::None).await;
