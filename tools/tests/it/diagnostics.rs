@@ -1,6 +1,8 @@
 //! `skein check` and `skein debug bundle`, on a stopped and on a running production node.
 
+use std::fs::Permissions;
 use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -99,12 +101,14 @@ fn read_bundle(dir: &Path) -> String {
 fn a_bundle_describes_the_node_and_holds_none_of_its_secrets() {
     let env = TestNode::unstarted(tempfile::tempdir().unwrap());
     let seeded =
-        ["invite", "url", "header", "file", "password", "message", "webhook", "pasted", "variable"].map(secret);
-    let [invite, in_url, in_header, in_file, password, message, webhook, pasted, variable] = seeded.each_ref();
+        ["invite", "url", "header", "file", "password", "message", "pasted", "variable"].map(secret);
+    let [invite, in_url, in_header, in_file, password, message, pasted, variable] = seeded.each_ref();
+    let webhook = "c2VlZGVkLXdlYmhvb2stc2VjcmV0LTMyLWJ5dGVzISE=";
     let receiver = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/{in_url}", receiver.local_addr().unwrap());
     let secret_file = env.path("provider-secret");
     std::fs::write(&secret_file, in_file).unwrap();
+    std::fs::set_permissions(&secret_file, Permissions::from_mode(0o600)).unwrap();
     let sections = format!(
         "[cluster]\nzone = \"east\"\n[auth]\nregistration = \"invite\"\ninvite_codes = [{invite:?}]\n\
          [push.providers.vendor]\nkind = \"http\"\nurl = {url:?}\nsecret_file = {secret_file:?}\n\
@@ -144,8 +148,8 @@ fn a_bundle_describes_the_node_and_holds_none_of_its_secrets() {
     let keys = ["admin", "token"].map(|name| std::fs::read_to_string(data.join(format!("keys/{name}.pem"))).unwrap());
     let key_lines = keys.iter().flat_map(|pem| pem.lines()).filter(|line| line.len() > 40 && !line.contains(' '));
     // Every token is a JSON Web Token, whose header begins with these characters.
-    let secrets: Vec<&str> = key_lines.chain(["SECRET-", "eyJ", service_key["key"].as_str().unwrap()]).collect();
-    assert!(secrets.len() >= 5, "{secrets:?}");
+    let secrets: Vec<&str> = key_lines.chain(["SECRET-", "eyJ", webhook, service_key["key"].as_str().unwrap()]).collect();
+    assert!(secrets.len() >= 6, "{secrets:?}");
     for secret in secrets {
         assert!(!running.contains(secret) && !stopped.contains(secret), "the bundle contains {secret}");
     }

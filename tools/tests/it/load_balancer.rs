@@ -63,10 +63,13 @@ async fn no_message_is_lost_when_one_gateway_is_killed_and_the_other_is_drained(
     wait_for_more_messages(&mut devices).await;
     assert!(devices.iter().any(|device| device.borrow().connections > 1), "the kill disconnected nobody");
     let _first = start_gateway(&core, &core_port, &gateways[0]);
+    let connections: Vec<usize> = devices.iter().map(|device| device.borrow().connections).collect();
     second.terminate();
-    for device in &mut devices {
-        wait_for(device, |received| received.was_asked_to_move).await;
+    for (device, before) in devices.iter_mut().zip(connections) {
+        wait_for(device, |received| received.connections > before).await;
     }
+    // The sender may see its connection close before it reads the request to move.
+    assert!(devices.iter().any(|device| device.borrow().was_asked_to_move), "the gateway did not drain");
     wait_for_more_messages(&mut devices).await;
 
     stop.store(true, Ordering::Relaxed);
