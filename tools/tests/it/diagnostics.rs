@@ -100,8 +100,7 @@ fn read_bundle(dir: &Path) -> String {
 #[test]
 fn a_bundle_describes_the_node_and_holds_none_of_its_secrets() {
     let env = TestNode::unstarted(tempfile::tempdir().unwrap());
-    let seeded =
-        ["invite", "url", "header", "file", "password", "message", "pasted", "variable"].map(secret);
+    let seeded = ["invite", "url", "header", "file", "password", "message", "pasted", "variable"].map(secret);
     let [invite, in_url, in_header, in_file, password, message, pasted, variable] = seeded.each_ref();
     let webhook = "c2VlZGVkLXdlYmhvb2stc2VjcmV0LTMyLWJ5dGVzISE=";
     let receiver = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -148,7 +147,8 @@ fn a_bundle_describes_the_node_and_holds_none_of_its_secrets() {
     let keys = ["admin", "token"].map(|name| std::fs::read_to_string(data.join(format!("keys/{name}.pem"))).unwrap());
     let key_lines = keys.iter().flat_map(|pem| pem.lines()).filter(|line| line.len() > 40 && !line.contains(' '));
     // Every token is a JSON Web Token, whose header begins with these characters.
-    let secrets: Vec<&str> = key_lines.chain(["SECRET-", "eyJ", webhook, service_key["key"].as_str().unwrap()]).collect();
+    let secrets: Vec<&str> =
+        key_lines.chain(["SECRET-", "eyJ", webhook, service_key["key"].as_str().unwrap()]).collect();
     assert!(secrets.len() >= 6, "{secrets:?}");
     for secret in secrets {
         assert!(!running.contains(secret) && !stopped.contains(secret), "the bundle contains {secret}");

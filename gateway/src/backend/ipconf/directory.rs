@@ -213,7 +213,8 @@ mod tests {
         directory.record(invalid, Source::Relayed, now);
         assert!(directory.others.lock().is_empty());
         (0..1000).for_each(|id| record(&directory, listing(id), Duration::ZERO, now));
-        assert_eq!((directory.others.lock().len(), listed_ids(&directory, now).len()), (GATEWAYS_MAX, LISTED_MAX));
+        assert_eq!(directory.others.lock().len(), GATEWAYS_MAX);
+        assert_eq!(listed_ids(&directory, now).len(), LISTED_MAX);
         record(&directory, listing(1000), Duration::ZERO, now + 5 * SECOND);
         assert_eq!(listed_ids(&directory, now + 5 * SECOND), [1000]);
     }
