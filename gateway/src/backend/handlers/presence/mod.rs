@@ -22,7 +22,8 @@ use fanout::{Code, RequestError};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use hashbrown::{HashMap, HashSet};
-use logstore::id::{ConversationId, TimeMs, UserId};
+use sequencer::cluster::NodeState;
+use logstore::id::{NodeId, ConversationId, TimeMs, UserId};
 
 use super::Answer;
 use super::cluster::{query_each_peer, query_peers};
@@ -182,12 +183,19 @@ async fn merge_presence_with_peers(core: &LocalCore, here: Presence) -> Presence
     let answers = query_each_peer::<proto::PresencesHere>(core, Operation::AskPresence, &question).await;
     let there = answers.into_iter().map(|(node, answer)| match answer {
         Some(answer) => presence_at_peer(here.user, &answer),
-        None if core.sequencer().hears(node) => Presence::gone(here.user, core.now()),
+        None if may_have_clients(core, node) => Presence::gone(here.user, core.now()),
         // The node has been down so long that none of its clients can still be reconnecting, so do not report a recent
         // disconnect time.
         None => Presence::gone(here.user, TimeMs(0)),
     });
     there.fold(here, Presence::with)
+}
+
+/// Whether another node is up and may have clients. A node that is still copying the shards is up, but has none, and
+/// answers no questions about presence.
+fn may_have_clients(core: &LocalCore, node: NodeId) -> bool {
+    let state = core.sequencer().cluster_map().and_then(|map| Some(map.node(node)?.state));
+    core.sequencer().hears(node) && state != Some(NodeState::Joining)
 }
 
 fn presence_at_peer(user: UserId, answer: &proto::PresencesHere) -> Presence {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use fanout::tail::Presence;
 use logstore::id::{NodeId, UserId};
 
-use super::{USERS_PER_REQUEST, merged_presence, notify_local_watchers};
+use super::{USERS_PER_REQUEST, may_have_clients, merged_presence, notify_local_watchers};
 use crate::backend::local::LocalCore;
 
 /// Interval between checks for nodes that appeared or disappeared, and for expired watches.
@@ -33,10 +33,10 @@ pub(crate) async fn maintain_watches(core: Weak<LocalCore>) {
     }
 }
 
-/// The other nodes that are currently reachable.
+/// The other nodes that are currently reachable and may have clients.
 fn reachable_nodes(core: &LocalCore) -> Vec<NodeId> {
     let others = core.sequencer().nodes().into_iter().map(|other| other.node);
-    others.filter(|other| *other != core.about().node() && core.sequencer().hears(*other)).collect()
+    others.filter(|other| *other != core.about().node() && may_have_clients(core, *other)).collect()
 }
 
 /// Sends watchers any presence changes that they have not received. Returns `None` if presence cannot be determined
