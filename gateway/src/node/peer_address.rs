@@ -31,11 +31,6 @@ pub(super) fn new_address(config: &Config) -> Option<String> {
     own_address(config).ok()
 }
 
-/// The address at which peers reach this cluster node from now on.
-pub(super) fn current_address(config: &Config) -> Option<String> {
-    new_address(config).or_else(|| Some(recorded_address(config)?.address))
-}
-
 /// Logs a problem if the address that other nodes use for this node does not match this node's configuration. The peer
 /// port must already be listening.
 pub(super) fn report(config: &Config) {

@@ -16,7 +16,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use logstore::io::{private, volume};
-use sequencer::{Admission, JoinRequest, Joined, Level};
+use sequencer::{Admission, ClusterNode, JoinRequest, Joined, Level, PeerList};
 use serde::{Deserialize, Serialize};
 
 use super::{CachedPeers, Hex, Member, REPLICA_DIRS, read_toml, write_toml};
@@ -72,10 +72,14 @@ impl PreparedNode {
         let path = self.config.data_dir.join(REJOINING_FILE);
         write_toml(&path, "Identifies this node while it asks for new replicas.", &rejoining)
             .map_err(io("write", &path))?;
-        self.finish_rejoin(member, rejoining, loss).await.map_err(|failure| {
-            let what = format!("{}; the cluster has not supplied new replicas: {}", cause.what, failure.what);
-            StartError::new(what, cause.remedy)
-        })
+        match self.request_readmission(member, rejoining, loss).await {
+            Ok(admission) => self.finish_rejoin(member, rejoining, &admission),
+            Err(failure) => {
+                remove_if_exists(&path)?;
+                let what = format!("{}; the cluster has not supplied new replicas: {}", cause.what, failure.what);
+                Err(StartError::new(what, cause.remedy))
+            }
+        }
     }
 
     /// Continues a rejoin that an earlier process began, if there is one.
@@ -83,21 +87,24 @@ impl PreparedNode {
         let path = self.config.data_dir.join(REJOINING_FILE);
         match read_toml::<Rejoining>(&path)? {
             Some(rejoining) if Some(rejoining.former_key.0) == self.identity.key => {
-                self.finish_rejoin(member, rejoining, Loss::Corrupt).await.map(Some)
+                // The file stays after a failure, because the earlier process may have been admitted with its key.
+                let remedy = format!("start again, or remove {} to use the old replicas", path.display());
+                let admission = self.request_readmission(member, rejoining, Loss::Corrupt).await;
+                let admission = admission.map_err(|failure| StartError::new(failure.what, remedy))?;
+                self.finish_rejoin(member, rejoining, &admission).map(Some)
             }
             Some(_) => remove_if_exists(&path).map(|()| None),
             None => Ok(None),
         }
     }
 
-    async fn finish_rejoin(&mut self, member: &Member, rejoining: Rejoining, loss: Loss) -> Result<Member, StartError> {
+    fn finish_rejoin(&mut self, member: &Member, rejoining: Rejoining, admission: &Admission) -> Result<Member, StartError> {
         let dir = self.config.data_dir.clone();
-        let admission = match self.request_readmission(member, rejoining, loss).await {
-            Ok(admission) => admission,
-            Err(error) => return remove_if_exists(&dir.join(REJOINING_FILE)).and(Err(error)),
-        };
         set_replicas_aside(&dir)?;
-        let member = Member::admitted(&dir, &admission)?;
+        // The addresses in `cluster.toml` are kept, because they may be proxies that only this node uses.
+        let mut file = member.file.clone();
+        file.nodes.iter_mut().filter(|one| one.node == admission.node).for_each(|own| own.key = rejoining.key.0);
+        let member = Member { file, ..Member::admitted(&dir, admission)? };
         member.file.write(&dir)?;
         let level = self.level.get().max(admission.level);
         self.identity = Identity { key: Some(rejoining.key.0), level, ..self.identity.clone() };
@@ -113,7 +120,9 @@ impl PreparedNode {
         rejoining: Rejoining,
         loss: Loss,
     ) -> Result<Admission, StartError> {
-        let address = peer_address::current_address(&self.config).map_or_else(|| own_address(&self.config), Ok)?;
+        let own = self.known_peers(member)?.nodes.into_iter().find(|one| one.node == self.identity.node);
+        let address = peer_address::new_address(&self.config).or(own.map(|own| own.address));
+        let address = address.map_or_else(|| own_address(&self.config), Ok)?;
         let client = JoinClient {
             addresses: self.peer_addresses(member)?,
             request: JoinRequest { key: rejoining.key.0, address, common: keys::fingerprint(&self.config)? },
@@ -136,13 +145,22 @@ impl PreparedNode {
 
     /// The addresses of the other nodes that this node knows, and those given with `--join`.
     fn peer_addresses(&self, member: &Member) -> Result<Vec<String>, StartError> {
-        let cached = CachedPeers::read(&self.config.data_dir, member.file.cluster)?;
-        let peers = cached.as_ref().map_or(&member.file.nodes, |cached| &cached.list.nodes);
-        let others = peers.iter().filter(|peer| peer.node != self.identity.node).map(|peer| peer.address.clone());
+        let peers = self.known_peers(member)?;
+        let address = |peer: &ClusterNode| {
+            let seed = member.file.nodes.iter().find(|seed| seed.node == peer.node && !peers.moved.contains(&seed.node));
+            seed.unwrap_or(peer).address.clone()
+        };
+        let others = peers.nodes.iter().filter(|peer| peer.node != self.identity.node).map(address);
         let mut addresses: Vec<String> = others.collect();
         let given: Vec<_> = self.config.cluster.join.iter().filter(|one| !addresses.contains(one)).cloned().collect();
         addresses.extend(given);
         Ok(addresses)
+    }
+
+    /// The newest list of the cluster's nodes that this node has stored.
+    fn known_peers(&self, member: &Member) -> Result<PeerList, StartError> {
+        let cached = CachedPeers::read(&self.config.data_dir, member.file.cluster)?;
+        Ok(cached.map_or_else(|| PeerList::new(0, member.file.nodes.clone(), Vec::new()), |cached| cached.list))
     }
 }
 
