@@ -74,7 +74,7 @@ fn upgrade_cluster(name: &str, level: u16) {
 const FIXTURE_LAYOUTS: [&str; 2] = ["node", "cluster"];
 /// How many of the fixture's rounds of writes are in its backups and exports, which were taken before the last round.
 const WRITE_ROUNDS_IN_BACKUPS: u64 = 2;
-pub const WRITE_ROUNDS_TOTAL: u64 = 3;
+const WRITE_ROUNDS_TOTAL: u64 = 3;
 /// Operations whose results do not survive an export, because exports hold no sessions, push tokens, media or webhooks.
 const OPERATIONS_ON_UNEXPORTED_DATA: [&str; 4] = ["account.sessions", "device.list", "media.get", "bot.list"];
 
@@ -157,7 +157,7 @@ fn json_lines(text: &str) -> Vec<Value> {
 /// Compares the node's export with `expected` line by line, ignoring each account's `person` field and the checksum
 /// that covers it. That field holds log positions, which an import resets, and the stage of a deletion, which advances
 /// with time. `assert_recorded_responses` checks its content instead.
-fn assert_exports(env: &TestNode, expected: &Path) {
+pub fn assert_exports(env: &TestNode, expected: &Path) {
     let comparable = |text: String| {
         let mut lines = json_lines(&text);
         for (kind, field) in [("account", "person"), ("end", "blake3")] {
@@ -174,7 +174,7 @@ fn assert_exports(env: &TestNode, expected: &Path) {
 
 /// Repeats the fixture's recorded requests and compares the responses. Covers the first `rounds` rounds of writes, and
 /// leaves out the operations in `skipped`.
-pub fn assert_recorded_responses(env: &TestNode, fixture: &Path, rounds: u64, skipped: &[&str]) {
+fn assert_recorded_responses(env: &TestNode, fixture: &Path, rounds: u64, skipped: &[&str]) {
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
     let mut checks = json_lines(&std::fs::read_to_string(fixture.join("answers.jsonl")).unwrap());
     checks.retain(|check| check["round"].as_u64() <= Some(rounds));

@@ -98,7 +98,12 @@ impl PreparedNode {
         }
     }
 
-    fn finish_rejoin(&mut self, member: &Member, rejoining: Rejoining, admission: &Admission) -> Result<Member, StartError> {
+    fn finish_rejoin(
+        &mut self,
+        member: &Member,
+        rejoining: Rejoining,
+        admission: &Admission,
+    ) -> Result<Member, StartError> {
         let dir = self.config.data_dir.clone();
         set_replicas_aside(&dir)?;
         // The addresses in `cluster.toml` are kept, because they may be proxies that only this node uses.
@@ -147,7 +152,8 @@ impl PreparedNode {
     fn peer_addresses(&self, member: &Member) -> Result<Vec<String>, StartError> {
         let peers = self.known_peers(member)?;
         let address = |peer: &ClusterNode| {
-            let seed = member.file.nodes.iter().find(|seed| seed.node == peer.node && !peers.moved.contains(&seed.node));
+            let seed =
+                member.file.nodes.iter().find(|seed| seed.node == peer.node && !peers.moved.contains(&seed.node));
             seed.unwrap_or(peer).address.clone()
         };
         let others = peers.nodes.iter().filter(|peer| peer.node != self.identity.node).map(address);

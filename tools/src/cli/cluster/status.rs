@@ -88,21 +88,11 @@ impl Row for NodeRow {
 
 impl NodeRow {
     fn describe_state(&self) -> String {
-        let learner = if self.voter == Some(false) { " (does not vote)" } else { "" };
-        match (&self.state, self.reachable) {
-            (None, true) => "answers".into(),
-            (None, false) => format!("UNREACHABLE ({})", self.why),
-            (Some(state), true) => format!("{state}{learner}"),
-            (Some(state), false) => format!("{state}{learner}, UNREACHABLE ({})", self.why),
-        }
-    }
-
-    fn describe_health(&self) -> String {
-        match self.corrupt_segments {
-            _ if !self.problems.is_empty() => format!(", UNHEALTHY ({})", self.problems.join("; ")),
-            0 if self.scrubbing => ", scrubbing".into(),
-            0 => String::new(),
-            _ => ", repairing".into(),
+        let reachability = if self.reachable { "answers".into() } else { format!("UNREACHABLE ({})", self.why) };
+        match (&self.state, self.voter) {
+            (Some(state), Some(false)) => format!("{reachability} ({state}, does not vote)"),
+            (Some(state), _) => format!("{reachability} ({state})"),
+            (None, _) => reachability,
         }
     }
 

@@ -34,7 +34,6 @@ impl Cluster {
     /// Bootstraps three nodes, and starts a gateway whose only seed is node 1.
     pub fn start() -> Cluster {
         let mut cluster = Cluster::in_env(TestNode::unstarted(tempfile::tempdir().unwrap()));
-        gateway::node::create_dev_keys(&cluster.env.data()).unwrap();
         let plan = ClusterFile::plan(2, &[1, 2, 3].map(|node| cluster.machine(node).peers));
         (1..=3).for_each(|node| plan.found(&cluster.data(node), NodeId(node), true, "now").unwrap());
         cluster.start_founders();
@@ -43,6 +42,7 @@ impl Cluster {
 
     /// A cluster that runs nothing yet. The nodes' directories are `node-N` in the data directory of `env`.
     pub fn in_env(env: TestNode) -> Cluster {
+        gateway::node::create_dev_keys(&env.data()).unwrap();
         Cluster { env, machines: BTreeMap::new(), running: BTreeMap::new(), gateway: None }
     }
 

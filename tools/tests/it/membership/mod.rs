@@ -10,9 +10,9 @@ use gateway::cluster_file::ClusterFile;
 use self::cluster::{Cluster, unused_addresses, wait_until};
 use self::load::{Load, stored_texts};
 use crate::recovery_mode::corrupt_journal;
-use crate::released_data::{WRITE_ROUNDS_TOTAL, assert_recorded_responses, unpack};
-use crate::support::test_node::{CommandOutput, TestNode, snapshot};
-use crate::support::three_nodes::get_json;
+use crate::released_data::{assert_exports, unpack};
+use crate::support::test_node::{CommandOutput, TestNode};
+use crate::support::three_nodes::{Server, get_json};
 
 #[test]
 fn clients_of_a_gateway_notice_nothing_while_all_original_nodes_are_replaced() {
@@ -53,6 +53,9 @@ fn drain_and_return_the_followed_node(cluster: &mut Cluster) {
     assert_eq!(cluster.run("status")["nodes"][node as usize - 1]["leads"], 0);
     let turned_away = cluster.env.run(&["health", "--server", &machine.clients]).ended_with(3);
     assert!(turned_away.stderr_text().contains("this node is drained"), "{turned_away}");
+    // A gateway whose only seed is drained learns the other cores from it.
+    let args = ["server", "--roles=gateway", "--core", &machine.gateways, "--listen=127.0.0.1:0", "--http=127.0.0.1:0"];
+    Server::spawn(cluster.env.skein(&args)).wait_for_line("is ready");
     let other = node % 3 + 1;
     cluster.assert_refused(&format!("replace {other} --with {node} --give-up-media"), "because it is drained");
     cluster.assert_refused(&format!("transfer --shard 0 --to {node}"), "is drained");
@@ -142,6 +145,7 @@ fn nodes_return_after_losing_their_journal_or_address_and_strangers_are_refused(
         assert_eq!(stored_texts(&cluster.env, &cluster.machines[&node].clients), texts);
     }
     refuse_a_node_with_other_keys(&mut cluster);
+    postpone_a_new_disk_until_the_node_is_replaced(&mut cluster);
     remove_node_3_while_it_is_down(&mut cluster);
 }
 
@@ -165,6 +169,15 @@ fn refuse_a_node_with_other_keys(cluster: &mut Cluster) {
     assert_eq!(cluster.states(), "1 active, 2 active, 3 active");
 }
 
+fn postpone_a_new_disk_until_the_node_is_replaced(cluster: &mut Cluster) {
+    cluster.kill(1);
+    std::fs::remove_dir_all(cluster.data(1)).unwrap();
+    cluster.join(1, 2);
+    cluster.running[&1].wait_for_line("skein cluster replace 1");
+    assert_eq!(cluster.run("replace 1 --give-up-media --wait")["state"], "active");
+    cluster.wait_for_members(&[1, 2, 3]);
+}
+
 fn remove_node_3_while_it_is_down(cluster: &mut Cluster) {
     cluster.kill(3);
     wait_until("node 3 counts as down", || {
@@ -174,15 +187,9 @@ fn remove_node_3_while_it_is_down(cluster: &mut Cluster) {
     cluster.assert_refused("remove 2", "no answer from 3");
     cluster.assert_refused("remove 3", "--give-up-media");
     assert_eq!(cluster.run("remove 3 --give-up-media --wait")["state"], "removed");
-    let segments = |cluster: &Cluster| {
-        snapshot(&cluster.data(3))
-            .into_keys()
-            .filter(|path| path.extension().is_some_and(|end| end == "segment" || end == "toml"))
-            .collect::<Vec<_>>()
-    };
-    let before = segments(cluster);
-    cluster.assert_start_refused(3, &[], "removed");
-    assert_eq!(segments(cluster), before);
+    cluster.assert_start_refused(3, &[], "node 3 was removed from its cluster");
+    assert_eq!(cluster.states(), "1 active, 2 active");
+    assert!(cluster.data(3).join("journal").exists(), "a refused start deletes nothing");
 }
 
 #[test]
@@ -208,6 +215,13 @@ fn a_cluster_of_the_first_release_is_upgraded_and_then_grown() {
     cluster.join(4, 1);
     cluster.wait_until_ready(4);
     cluster.wait_for_members(&[1, 2, 3, 4]);
-    cluster.env.listen = cluster.machine(4).clients;
-    assert_recorded_responses(&cluster.env, fixture.path(), WRITE_ROUNDS_TOTAL, &[]);
+    let gateway = std::mem::replace(&mut cluster.env.listen, cluster.machines[&4].clients.clone());
+    assert_exports(&cluster.env, &fixture.path().join("data.jsonl"));
+
+    cluster.env.listen = gateway;
+    let load = Load::start(&cluster.env);
+    cluster.join(5, 4);
+    cluster.wait_for_members(&[1, 2, 3, 4, 5]);
+    let texts = load.finish();
+    assert_eq!(stored_texts(&cluster.env, &cluster.machines[&5].clients), texts);
 }

@@ -22,8 +22,8 @@ use fanout::{Code, RequestError};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use hashbrown::{HashMap, HashSet};
+use logstore::id::{ConversationId, NodeId, TimeMs, UserId};
 use sequencer::cluster::NodeState;
-use logstore::id::{NodeId, ConversationId, TimeMs, UserId};
 
 use super::Answer;
 use super::cluster::{query_each_peer, query_peers};
