@@ -220,11 +220,6 @@ impl Group {
         voters.next() == Some(self.replica.0) && voters.next().is_none()
     }
 
-    /// Whether this node votes in the group.
-    pub(crate) fn is_voter(&self) -> bool {
-        self.server.borrow_watched().membership_config.membership().voter_ids().any(|id| id == self.replica.0)
-    }
-
     /// Whether this replica may stand for election. A voter whose demotion is not committed yet still may: it can be
     /// the only replica that has the newest entries.
     pub(super) fn may_stand_for_election(&self) -> bool {

@@ -153,11 +153,6 @@ impl Ticker {
         });
         self.shared.wake();
     }
-
-    /// Stops driving heartbeats and elections for a shard's group.
-    pub(crate) fn unwatch(&self, shard: ShardId) {
-        self.shared.groups.lock().retain(|watched| watched.group.shard() != shard);
-    }
 }
 
 impl Drop for Ticker {

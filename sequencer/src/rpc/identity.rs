@@ -152,11 +152,6 @@ impl ClusterIdentity {
         self.nodes().into_iter().filter(|other| other.node != self.node())
     }
 
-    /// The ids of the nodes in this node's cluster file. On a founder, these are the first voters of every shard.
-    pub(crate) fn voters(&self) -> Vec<NodeId> {
-        self.peering.nodes.iter().map(|one| one.node).collect()
-    }
-
     /// The address that the cluster has recorded for this node.
     pub(super) fn own_recorded_address(&self) -> Option<String> {
         let list = self.peers.current();

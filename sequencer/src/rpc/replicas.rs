@@ -70,11 +70,6 @@ impl Replicas {
         self.by_shard.write().insert(group.shard(), LocalReplica { group, leader: None });
     }
 
-    /// Unregisters one replica.
-    pub(crate) fn unregister(&self, shard: ShardId) {
-        self.by_shard.write().remove(&shard);
-    }
-
     /// Adds or removes a reason for which this node avoids leading any shard.
     pub(crate) fn avoid_leadership(&self, reason: &'static str, applies: bool) {
         let mut vetoes = self.vetoes.lock();

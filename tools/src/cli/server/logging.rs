@@ -52,8 +52,9 @@ pub fn start(config: &Config) -> anyhow::Result<LogLevel> {
 
 fn build_log_filter(level: &str) -> anyhow::Result<EnvFilter> {
     // Reduce openraft's logging unless the filter names it: its info messages mean little to operators, and its
-    // `raft_core` module warns about every vote that the first election supersedes.
-    let quiet = "openraft=warn,openraft::core::raft_core=error";
+    // `raft_core` module warns about every vote that the first election supersedes. Its `management` module logs an
+    // error whenever leadership moves during a membership change, although the next leader continues that change.
+    let quiet = "openraft=warn,openraft::core::raft_core=error,openraft::raft::api::management=off";
     let directives = if level.contains("openraft") { level.to_owned() } else { format!("{level},{quiet}") };
     EnvFilter::try_new(&directives).map_err(|error| anyhow!("key \"log.level\": {level:?}: {error}"))
 }
