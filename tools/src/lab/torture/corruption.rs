@@ -14,8 +14,8 @@ use super::node::Node;
 
 /// The number of consecutive bytes that are inverted.
 const CORRUPT_BYTES: usize = 16;
-/// An offset within the first block of a journal file, which follows the file's 4 KiB header.
-const JOURNAL_BLOCK_OFFSET: u64 = 4096 + 64;
+/// An offset within the header of a journal file's first block. The block's body may be only padding.
+const JOURNAL_BLOCK_OFFSET: u64 = 4096 + 16;
 
 /// A file that was corrupted. It stays open, so that no other file can get its inode number.
 struct CorruptFile {
