@@ -154,7 +154,9 @@ async fn all_groups_are_listed_from_memory_and_from_segments() {
         let (mut listed, mut after) = (Vec::new(), json!(""));
         while listed.is_empty() || after != "" {
             let page = admin.ok("admin.list_groups", json!({"after_conversation": after, "limit": 3})).await;
-            listed.extend(page["groups"].as_array().unwrap().iter().map(|group| text(&group["conversation"])));
+            // A development node also has the group of its demo users.
+            let groups = page["groups"].as_array().unwrap().iter().filter(|group| group["name"] == "tea");
+            listed.extend(groups.map(|group| text(&group["conversation"])));
             after = page["next_conversation"].clone();
             assert!(!listed.is_empty());
         }

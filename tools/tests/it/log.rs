@@ -25,8 +25,10 @@ fn a_manual_seal_returns_when_everything_is_in_segments() {
         segments.map(|file| file.metadata().unwrap().len()).sum::<u64>()
     };
     assert_eq!(sum("file_bytes"), (0..4).map(on_disk).sum::<u64>());
+    let audited = env.admin(&["audit"]).len() as u64;
     let shards = env.run(&["shard", "list", "--data-dir", dir, "-o", "json"]).done().json();
-    assert!(shards.iter().all(|row| row["unsealed_records"] == 0));
+    let unsealed: u64 = shards.iter().map(|row| row["unsealed_records"].as_u64().unwrap()).sum();
+    assert_eq!((unsealed, audited), (1, 1), "only the seal's own audit entry is newer than the seal");
 
     let one = env.run(&["shard", "seal", "--shard", "2", "--data-dir", dir, "-o", "json"]).done().json();
     assert_eq!((one.len(), &one[0]["shard"], &one[0]["seals"]), (1, &2.into(), &2.into()));

@@ -342,10 +342,11 @@ fn admin_commands_need_no_password() {
     sent.env("SKEIN_TOKEN", &token);
     run_to_exit(sent, b"").done();
     let key = env.data().join("keys/admin.pem");
+    let audited = env.admin(&["audit"]).len() as u64;
     let shards = env.run(&["shard", "list", "--admin-key", key.to_str().unwrap(), "-o", "json"]).done().json();
     assert_eq!(shards.len(), 4);
     let unsealed: u64 = shards.iter().map(|shard| shard["unsealed_records"].as_u64().unwrap()).sum();
-    assert_eq!(unsealed, 2, "the group's first record and one message");
+    assert_eq!(unsealed, 2 + audited, "the group's first record, one message and the audit entries");
     env.run(&["shard", "seal", "--all", "--data-dir", data]).done();
     env.run(&["health", "--data-dir", data]).done();
 }
