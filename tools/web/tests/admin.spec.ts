@@ -17,10 +17,10 @@ test("an operator inspects the server, finds why a message did not arrive, and a
   const seq = await alice.send(group, "private words");
   await alice.call("group.add", { conversation: group, users: [carol.user] });
   await alice.send(await alice.openDirect("carol"), "hello");
-  const backendKey = server.runAsAdmin("service-key", "create", "shop", "--scope", "users");
-  const key = server.runAsAdmin("service-key", "create", "ops", "--scope", "operator");
-  server.runAsAdmin("webhook", "set", "archive", `${server.url}/hook`, "--events", "groups");
-  server.runAsAdmin("backup", "save", test.info().outputPath("backups"));
+  const backendKey = server.runAsAdmin(["service-key", "create", "shop", "--scope", "users"]);
+  const key = server.runAsAdmin(["service-key", "create", "ops", "--scope", "operator"]);
+  server.runAsAdmin(["webhook", "set", "archive", `${server.url}/hook`, "--secret-stdin"], btoa("s".repeat(32)));
+  server.runAsAdmin(["backup", "save", test.info().outputPath("backups")]);
 
   const { page } = await visit();
   await page.goto(`${server.url}/admin`);
@@ -33,6 +33,10 @@ test("an operator inspects the server, finds why a message did not arrive, and a
     await submit(page, "Sign in", { "Service key": backendKey });
     await expect(page.getByRole("alert")).toContainText("a service key with the scope operator");
     await check("sign-in");
+    expect((await fetch(`${server.url}/v1/admin.list_audit`, { method: "POST" })).status).toBe(401);
+    const metrics = await (await fetch(`${server.url}/metrics`)).text();
+    for (const reason of ["forbidden", "unauthenticated"])
+      expect(metrics).toContain(`skein_admin_requests_refused_total{reason="${reason}"} 1\n`);
     await submit(page, "Sign in", { "Service key": key });
     await expect(page.getByRole("region", { name: "Nodes" }).getByText("up", { exact: true })).toBeVisible();
     await expect(page.getByRole("region", { name: "Shards" })).toContainText("node 1");
@@ -44,7 +48,7 @@ test("an operator inspects the server, finds why a message did not arrive, and a
     const direct = await bob.openDirect("carol");
     await expect(async () => {
       await bob.send(direct, "load");
-      for (const chart of ["Messages per second", "Journal fsync"])
+      for (const chart of ["Messages per second", "Send to durable"])
         expect(await page.getByRole("figure", { name: chart }).locator("strong").first().innerText()).toMatch(/[1-9]/);
     }).toPass({ intervals: [200] });
     await check("traffic");
@@ -73,9 +77,13 @@ test("an operator inspects the server, finds why a message did not arrive, and a
     await submit(page, "Search", { contains: "<IMG" });
     await expect(row("alice")).toHaveCount(0);
     await page.getByRole("link", { name: "bob" }).click();
-    await expect(row("End session")).toHaveCount(1);
+    // The older session dates from the creation of the demo account.
+    await expect(row("End session")).toHaveCount(2);
     await check("user");
     await confirm(page, "End session");
+    await expect(row("End session")).toHaveCount(1);
+    await bob.call("account.sessions");
+    await confirm(page, "End all sessions");
     await expect(page.getByText("The user has no session.")).toBeVisible();
     await expect(bob.call("account.sessions")).rejects.toThrow("session_over");
     await confirm(page, "Disable account");
@@ -126,8 +134,8 @@ async function submit(page: Page, button: string, fields: Record<string, string>
   await page.getByRole("button", { name: button }).click();
 }
 
-/** Presses a button, and then the one with the same name in the dialog that it opens. */
+/** Presses the first button with this name, and then the one with the same name in the dialog that it opens. */
 async function confirm(page: Page, button: string): Promise<void> {
-  await page.getByRole("button", { name: button }).click();
+  await page.getByRole("button", { name: button }).first().click();
   await page.getByRole("dialog").getByRole("button", { name: button }).click();
 }

@@ -32,6 +32,19 @@ export interface NodeReport {
   disk_free_bytes: number;
   connections: number;
   shards: Replica[];
+  /** Absent on a standalone node. */
+  membership?: Membership;
+  health?: { problems: string[] };
+}
+
+export interface Membership {
+  node: number;
+  state: string;
+  stage: string;
+  finished: boolean;
+  shards_done: number;
+  shards: number;
+  voters: number[];
 }
 
 export interface Replica {

@@ -54,12 +54,13 @@ export class Server {
 
   /** Creates a service key, to act as an application's backend. */
   createBackend(scopes: string): Api {
-    return new Api(this.url, this.runAsAdmin("service-key", "create", "test", "--scope", scopes));
+    return new Api(this.url, this.runAsAdmin(["service-key", "create", "test", "--scope", scopes]));
   }
 
   /** Runs a `skein` command with the admin key, and returns its output. */
-  runAsAdmin(...command: string[]): string {
-    return execFileSync(BINARY, [...command, "--data-dir", this.directory], { encoding: "utf8", stdio: "pipe" }).trim();
+  runAsAdmin(command: string[], input = ""): string {
+    const options = { input, encoding: "utf8", stdio: "pipe" } as const;
+    return execFileSync(BINARY, [...command, "--data-dir", this.directory], options).trim();
   }
 
   /** Signs in to a demo account over the HTTP API, to prepare or check what the browser does. */

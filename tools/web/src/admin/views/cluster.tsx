@@ -1,11 +1,11 @@
-// Nodes, standalone gateways and shards.
+// Nodes, the moves of replicas between them, standalone gateways and shards.
 
 import { formatSize } from "../../i18n/format.ts";
 import { call } from "../api.ts";
 import { formatCount } from "../format.ts";
 import { Status, Table } from "../parts.tsx";
 import { useQuery } from "../query.tsx";
-import type { ClusterReport, NodeReport, Replica } from "../replies.ts";
+import type { ClusterReport, Membership, NodeReport, Replica } from "../replies.ts";
 
 const REFRESH_MS = 2_000;
 
@@ -22,6 +22,7 @@ export function ClusterScreen() {
     <>
       {status}
       {data && <Nodes nodes={data.nodes} />}
+      {data && <Moves memberships={data.nodes.flatMap((node) => node.membership ?? [])} />}
       {data && data.gateways.length > 0 && <Gateways gateways={data.gateways} />}
       {data && <Shards shards={collectShards(data.nodes)} />}
     </>
@@ -38,6 +39,7 @@ function Nodes({ nodes }: { nodes: NodeReport[] }) {
       columns={{
         Node: (node) => node.node,
         Status: (node) => <NodeStatus node={node} />,
+        Membership: (node) => describeMembership(node.membership),
         Address: (node) => node.address || "–",
         Zone: (node) => node.zone || "–",
         Roles: (node) => node.roles.join(", "),
@@ -52,12 +54,37 @@ function Nodes({ nodes }: { nodes: NodeReport[] }) {
 }
 
 function NodeStatus({ node }: { node: NodeReport }) {
-  if (!node.unreachable) return <Status tone="good">up</Status>;
+  const problems = node.unreachable ? [node.unreachable] : (node.health?.problems ?? []);
+  if (problems.length === 0) return <Status tone="good">up</Status>;
   return (
     <>
-      <Status tone="bad">unreachable</Status>
-      <p class="muted prose">{node.unreachable}</p>
+      {node.unreachable ? <Status tone="bad">unreachable</Status> : <Status tone="warning">unhealthy</Status>}
+      {problems.map((text) => (
+        <p class="muted prose">{text}</p>
+      ))}
     </>
+  );
+}
+
+function describeMembership(membership?: Membership): string {
+  if (!membership) return "–";
+  return `${membership.state}, ${membership.voters.includes(membership.node) ? "voter" : "learner"}`;
+}
+
+function Moves({ memberships }: { memberships: Membership[] }) {
+  if (memberships.length === 0) return null;
+  return (
+    <Table
+      title="Moves"
+      rows={memberships.filter((membership) => !membership.finished)}
+      empty="No node is joining, draining or leaving."
+      columns={{
+        Node: (move) => move.node,
+        State: (move) => <Status tone="warning">{move.state}</Status>,
+        Stage: (move) => <p class="prose">{move.stage}</p>,
+        "Shards done": (move) => `${move.shards_done} of ${move.shards}`,
+      }}
+    />
   );
 }
 

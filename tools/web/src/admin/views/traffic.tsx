@@ -10,6 +10,9 @@ const REFRESH_MS = 2_000;
 
 /** The latency charts, by their histogram. A histogram that the process does not have gets no chart. */
 const LATENCIES = {
+  skein_send_to_durable_seconds: "Send to durable",
+  skein_commit_to_delivery_seconds: "Commit to delivery",
+  skein_request_duration_seconds: "Other requests",
   skein_journal_sync_seconds: "Journal fsync",
 };
 
