@@ -1,12 +1,12 @@
 //! Encoding of the requests for repairs and health reports. Integers are little-endian.
 //!
 //! ```text
-//! request    version u8 | 1 u8 | shard u16                                              the shard's manifest
-//!            version u8 | 2 u8 | shard u16 | first u64 | last u64 | level u8
-//!                              | identity 32 B | file bytes u64 | offset u64 | len u32  part of a segment file
-//!            version u8 | 3 u8                                                          the node's health
-//!            version u8 | 4 u8                                                          starts a scrub; the node's health
-//! health     version u8 | slow u8 | full u8 | scrubbing u8 | has sync time u8 | [sync time in us u64]
+//! request    version u16 | 1 u8 | shard u16                                              the shard's manifest
+//!            version u16 | 2 u8 | shard u16 | first u64 | last u64 | level u8
+//!                               | identity 32 B | file bytes u64 | offset u64 | len u32  part of a segment file
+//!            version u16 | 3 u8                                                          the node's health
+//!            version u16 | 4 u8                                                          starts a scrub; the node's health
+//! health     version u16 | slow u8 | full u8 | scrubbing u8 | has sync time u8 | [sync time in us u64]
 //!            | corrupt u32 | unrepaired u32 | scrubbed u32 | found u32
 //! ```
 //!
@@ -25,7 +25,7 @@ use crate::codec::Malformed;
 use crate::codec::field::{Fields, Sink};
 use crate::health::NodeHealth;
 
-const VERSION: u8 = 1;
+const VERSION: u16 = 1;
 const REQUEST_MANIFEST: u8 = 1;
 const REQUEST_CHUNK: u8 = 2;
 const REQUEST_HEALTH: u8 = 3;
@@ -54,7 +54,7 @@ pub(crate) struct ChunkRequest {
 impl MaintenanceRequest {
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
-        out.u8(VERSION);
+        out.u16(VERSION);
         match self {
             MaintenanceRequest::Manifest(shard) => {
                 out.u8(REQUEST_MANIFEST);
@@ -103,7 +103,7 @@ fn read_chunk_request(fields: &mut Fields<'_>) -> Result<ChunkRequest, Malformed
 
 pub(crate) fn encode_health(health: &NodeHealth) -> Bytes {
     let mut out = BytesMut::new();
-    out.u8(VERSION);
+    out.u16(VERSION);
     for flag in [health.is_disk_slow, health.is_disk_full, health.is_scrubbing] {
         out.bool(flag);
     }

@@ -1,7 +1,9 @@
 //! A node with a slow or full disk gives up its leaderships, and takes them back when it has recovered.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
+use logstore::io::faulty::Operation;
 use sequencer::Command;
 
 use super::{Cluster, Node, group, until};
@@ -32,7 +34,7 @@ async fn leading_node(cluster: &Cluster) -> &Node {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_gives_up_leadership_only_while_its_disk_is_slower_than_its_peers() {
-    let cluster = Cluster::start(16).await;
+    let cluster = Cluster::start().await;
     let first = leading_node(&cluster).await;
     let health = |node: &Node| node.sequencer().health();
 
@@ -58,9 +60,9 @@ async fn a_node_gives_up_leadership_only_while_its_disk_is_slower_than_its_peers
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_a_full_disk_gives_up_leadership_and_catches_up_when_there_is_space() {
-    let cluster = Cluster::start(16).await;
+    let cluster = Cluster::start().await;
     let (first, second) = (leading_node(&cluster).await, &cluster.nodes[1]);
-    first.disk.set_capacity(0);
+    first.disk.fail_under("journal/", Operation::Create, ErrorKind::StorageFull);
     // Several times the space that the journal has reserved. Every send succeeds.
     for _ in 0..40 {
         second.execute(Command::Send(text(group(), 1, vec![b'x'; 40_000]))).await;

@@ -44,7 +44,6 @@ async fn scrub(sequencer: &Sequencer, node: NodeId) -> NodeHealth {
 struct Node {
     disk: FaultyDisk,
     peering: Peering,
-    merge_inputs: usize,
     up: Option<(Arc<Sequencer>, Journal)>,
 }
 
@@ -58,8 +57,7 @@ impl Node {
     async fn start_on(&mut self, listener: TcpListener) {
         let journal_options = JournalOptions { file_bytes: 256 << 10, ..JournalOptions::default() };
         let journal = Journal::open(self.disk.handle(), journal_options, Box::new(|_| {})).unwrap();
-        let (node, merge_inputs) = (self.peering.node, self.merge_inputs);
-        let options = SequencerOptions { node, shards: 1, merge_inputs, block_cache_bytes: 0, ..options() };
+        let options = SequencerOptions { node: self.peering.node, shards: 1, block_cache_bytes: 0, ..options() };
         let opened =
             Sequencer::open_among(options, self.peering.clone(), listener, journal.clone(), Arc::new(SystemClock));
         self.up = Some((timeout(TIMEOUT, opened).await.unwrap().unwrap(), journal));
@@ -113,8 +111,8 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Starts three nodes that merge `merge_inputs` segments at a time, and creates the group.
-    async fn start(merge_inputs: usize) -> Cluster {
+    /// Starts three nodes, and creates the group.
+    async fn start() -> Cluster {
         let (mut listeners, mut members) = (Vec::new(), Vec::new());
         for number in 1..=3u64 {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -124,7 +122,7 @@ impl Cluster {
         }
         let node = |own: &ClusterNode| {
             let peering = Peering { cluster: options().history, node: own.node, nodes: members.clone(), tls: None };
-            Node { disk: FaultyDisk::new(), peering, merge_inputs, up: None }
+            Node { disk: FaultyDisk::new(), peering, up: None }
         };
         let mut nodes: Vec<Node> = members.iter().map(node).collect();
         join_all(nodes.iter_mut().zip(listeners).map(|(node, listener)| node.start_on(listener))).await;

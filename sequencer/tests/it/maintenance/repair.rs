@@ -4,8 +4,9 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use logstore::Manifest;
-use logstore::id::{NodeId, ShardId, UserId};
+use logstore::id::{NodeId, SegmentOrdinal, ShardId, UserId};
 use logstore::io::faulty::{FaultyDisk, Operation, Survives};
+use logstore::segment::Level;
 use sequencer::store::cache::StateCache;
 use sequencer::{Command, Error, SequencerOptions};
 
@@ -37,7 +38,7 @@ async fn until_repaired(node: &Node) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_node_repairs_what_reads_and_scrubs_find() {
-    let mut cluster = Cluster::start(16).await;
+    let mut cluster = Cluster::start().await;
     cluster.add_segment().await;
     cluster.add_segment().await;
     let [first, second, third] = &cluster.nodes[..] else { unreachable!() };
@@ -74,7 +75,7 @@ async fn a_running_node_repairs_what_reads_and_scrubs_find() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_fails_as_damaged_only_when_no_node_has_an_intact_copy() {
-    let mut cluster = Cluster::start(16).await;
+    let mut cluster = Cluster::start().await;
     cluster.add_segment().await;
     let path = segment_path(&cluster.nodes[0], 0);
     cluster.nodes.iter().for_each(|node| node.disk.flip(&path, IN_FIRST_BLOCK, 1));
@@ -100,7 +101,7 @@ async fn a_read_fails_as_damaged_only_when_no_node_has_an_intact_copy() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_repairs_segments_and_manifests() {
-    let mut cluster = Cluster::start(16).await;
+    let mut cluster = Cluster::start().await;
     for _ in 0..3 {
         cluster.add_segment().await;
     }
@@ -129,40 +130,48 @@ async fn a_start_repairs_segments_and_manifests() {
     cluster.stop().await;
 }
 
-/// Adds segments until all running nodes have merged the segment at `path` away.
-async fn merge_away(cluster: &mut Cluster, path: &str) {
-    let lists = |node: &Node| node.up.is_some() && node.manifest().segments().iter().any(|info| info.path() == path);
-    for _ in 0..100 {
-        if !cluster.nodes.iter().any(lists) {
-            return;
-        }
-        cluster.add_segment().await;
+/// The command that merges the segments `first` and `first + 1`. The merge runs after the next seal.
+fn merge_two(first: u64) -> Command {
+    let [first, last, drops] = [first, first + 1, 0].map(SegmentOrdinal);
+    Command::Merge { first, last, level: Level(1), drops }
+}
+
+/// Merges two segments, and waits until the first two nodes have done so.
+async fn merge_on_peers(cluster: &mut Cluster, first: u64) {
+    cluster.nodes[0].execute(merge_two(first)).await;
+    cluster.add_segment().await;
+    for node in &cluster.nodes[..2] {
+        until("the peers have merged", || has_merged(node, first)).await;
     }
-    panic!("{path} was never merged");
+}
+
+fn has_merged(node: &Node, first: u64) -> bool {
+    node.manifest().segments().iter().any(|info| (info.span.first.0, info.span.last.0) == (first, first + 1))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_segment_that_peers_have_merged_is_replaced_by_the_merged_segment() {
-    let mut cluster = Cluster::start(2).await;
+    let mut cluster = Cluster::start().await;
     cluster.add_segment().await;
-    let path = segment_path(&cluster.nodes[2], 0);
-    // The third node's merge fails, and its repair cannot succeed before the peers have merged.
+    cluster.add_segment().await;
     let disk = cluster.nodes[2].disk.clone();
-    disk.fail_under(&format!("{path}.repair"), Operation::Create, ErrorKind::Other);
-    disk.flip(&path, IN_FIRST_BLOCK, 1);
-    merge_away(&mut cluster, &path).await;
-    disk.heal();
-    until_repaired(&cluster.nodes[2]).await;
+    // The third node cannot create the output of its own merge.
+    disk.fail_under(&format!("{SHARD_DIR}/0000000001-0000000002.L1.tmp"), Operation::Create, ErrorKind::Other);
+    merge_on_peers(&mut cluster, 1).await;
+    assert!(!has_merged(&cluster.nodes[2], 1));
+    disk.flip(&segment_path(&cluster.nodes[2], 0), IN_FIRST_BLOCK, 1);
+    assert_eq!(cluster.nodes[2].scrub().await.corrupt_segments, 0);
+    assert!(has_merged(&cluster.nodes[2], 1));
     assert_intact(&cluster, 2).await;
 
-    // The peers merge a segment with ones that the stopped node never had.
-    let path = cluster.nodes[2].manifest().segments().last().unwrap().path();
+    // The peers merge a lost segment with one that the stopped node never had.
+    let path = segment_path(&cluster.nodes[2], 1);
     cluster.nodes[2].stop().await;
-    for name in disk.handle().list(SHARD_DIR).unwrap().iter().filter(|name| name.ends_with(".segment")) {
-        disk.handle().remove(&format!("{SHARD_DIR}/{name}")).unwrap();
-    }
-    merge_away(&mut cluster, &path).await;
+    disk.handle().remove(&path).unwrap();
+    cluster.add_segment().await;
+    merge_on_peers(&mut cluster, 3).await;
     cluster.nodes[2].start().await;
+    assert!(has_merged(&cluster.nodes[2], 3));
     cluster.add_segment().await;
     assert_intact(&cluster, 2).await;
     cluster.stop().await;
@@ -170,7 +179,7 @@ async fn a_segment_that_peers_have_merged_is_replaced_by_the_merged_segment() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_power_cut_at_any_step_of_a_repair_is_repaired_by_the_next_start() {
-    let mut cluster = Cluster::start(16).await;
+    let mut cluster = Cluster::start().await;
     cluster.add_segment().await;
     let path = segment_path(&cluster.nodes[2], 0);
     let intact = cluster.nodes[2].disk.bytes(&path);
@@ -178,7 +187,8 @@ async fn a_power_cut_at_any_step_of_a_repair_is_repaired_by_the_next_start() {
         let node = &mut cluster.nodes[2];
         node.disk.flip(&path, IN_FIRST_BLOCK, 1);
         node.disk.power_off_after(steps);
-        let is_complete = node.scrub().await.corrupt_segments == 0;
+        node.scrub().await;
+        let is_complete = node.disk.handle().list(SHARD_DIR).is_ok();
         let crashed = node.disk.crash(Survives::Sectors(steps));
         node.stop().await;
         node.disk = crashed;
@@ -196,7 +206,7 @@ async fn a_power_cut_at_any_step_of_a_repair_is_repaired_by_the_next_start() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_erasure_waits_until_the_quarantined_file_is_deleted() {
-    let mut cluster = Cluster::start(16).await;
+    let mut cluster = Cluster::start().await;
     cluster.add_segment().await;
     let node = &cluster.nodes[2];
     let path = segment_path(node, 0);
@@ -219,17 +229,18 @@ async fn an_erasure_waits_until_the_quarantined_file_is_deleted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standalone_node_reports_corruption_until_the_file_is_restored_and_rebuilds_its_state_store() {
     let disk = FaultyDisk::new();
-    let options = SequencerOptions { shards: 1, merge_inputs: 2, row_cache_bytes: 0, ..options() };
+    let options = SequencerOptions { shards: 1, row_cache_bytes: 0, ..options() };
     let world = World::on(&disk, options).await;
     world.group(1, &[2]).await;
     let shard = world.shard_of(group());
-    let manifest = || shard.read(|_, records| records.sealed().manifest().clone());
-    while manifest().store_mark().0 == 0 {
+    for _ in 0..2 {
         world.send(text(group(), 2, "sealed")).await;
         shard.seal().await.unwrap();
     }
-    let world = world.restart().await;
-    let (sequencer, shard) = (&world.sequencer, world.shard_of(group()));
+    shard.execute(merge_two(1)).await.unwrap();
+    shard.seal().await.unwrap();
+    until("there is a state store", || shard.read(|_, records| records.sealed().manifest().store_mark().0 > 0)).await;
+    let sequencer = &world.sequencer;
 
     let store = StateCache::path(ShardId(0));
     disk.damage(&store, |bytes| bytes.fill(0xFF));
