@@ -31,6 +31,9 @@ use crate::{Error, Result, runtime};
 
 /// The delay before the other nodes are asked again.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// How often the nodes are searched in vain before the start fails. A search also fails if a compaction deletes the file
+/// during its download.
+const SEARCHES_MAX: u32 = 3;
 
 impl Maintenance {
     /// Opens a shard's segments and reads its state from them. Corrupt files are repaired first, if other nodes can
@@ -90,7 +93,7 @@ struct StartupRepair<'a> {
 impl StartupRepair<'_> {
     /// Repairs the file. Waits for nodes that may be able to supply it later.
     async fn run(&self) -> std::result::Result<(), RepairError> {
-        let mut reported = None;
+        let (mut reported, mut searches) = (None, 1);
         loop {
             match self.attempt().await {
                 Err(cause @ (RepairError::Unreachable(_) | RepairError::PeerBehind(_))) => {
@@ -99,6 +102,7 @@ impl StartupRepair<'_> {
                     }
                     reported = Some(cause);
                 }
+                Err(RepairError::NoIntactCopy) if searches < SEARCHES_MAX => searches += 1,
                 done => return done,
             }
             runtime::sleep(RETRY_DELAY).await;
