@@ -302,6 +302,8 @@ fn a_v1_backup_is_readable_and_later_backups_build_on_it() {
     env.sign_in("alice");
     let backups = env.path("backups");
     env.send("one");
+    // Export first. An export between the saves would seal the audit log's shard, and so drop the entries between them.
+    let lines = env.export("one.jsonl");
     env.save(&backups);
     let file = list_files(&backups.join("saves")).remove(0);
     let text = std::fs::read_to_string(&file).unwrap();
@@ -309,7 +311,6 @@ fn a_v1_backup_is_readable_and_later_backups_build_on_it() {
     line = line.replace(",\"since\":null", "").replace(",\"entries\":null", "");
     assert!(!line.contains("since") && !line.contains("entries"));
     std::fs::write(&file, format!("{line}blake3 {}\n", blake3::hash(line.as_bytes()).to_hex())).unwrap();
-    let lines = env.export("one.jsonl");
     env.send("two");
     assert!(env.save(&backups)["points_to_ms"].is_u64());
     let (restored, _) = env.restore(&backups, &["--save", "1"]);
