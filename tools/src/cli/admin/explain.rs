@@ -2,6 +2,7 @@
 
 use clap::{ArgGroup, Args};
 use gateway::client::Connection;
+use gateway::wire::fixed_limits::OPERATOR_PAGE_MAX;
 use gateway::wire::operation::Operation;
 use gateway::wire::{convert, json, proto};
 use logstore::RecordKind;
@@ -68,7 +69,7 @@ pub async fn run(args: ExplainArgs, globals: &Globals, printer: &mut Printer) ->
         seq_id: args.seq.unwrap_or(0),
         user,
         after: 0,
-        limit: u32::MAX,
+        limit: OPERATOR_PAGE_MAX as u32,
     };
     let explanation = fetch_all_pages(&connection, request).await?;
     if printer.format() == Format::Json {

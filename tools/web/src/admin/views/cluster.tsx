@@ -14,6 +14,8 @@ interface Shard {
   number: number;
   replicas: (Replica & { node: number })[];
   leader?: Replica & { node: number };
+  /** The number of nodes, each of which should have a replica. */
+  nodeCount: number;
 }
 
 export function ClusterScreen() {
@@ -115,7 +117,7 @@ function Shards({ shards }: { shards: Shard[] }) {
         Shard: (shard) => shard.number,
         Status: (shard) => <ShardStatus shard={shard} />,
         Leader: ({ leader }) => (leader ? `node ${leader.node}` : "–"),
-        Replicas: (shard) => shard.replicas.length,
+        Replicas: (shard) => `${shard.replicas.length} of ${shard.nodeCount}`,
         Term: ofLeader((leader) => leader.term),
         "Applied entries": ofLeader((leader) => leader.applied_index),
         "Largest lag": ({ replicas }) => {
@@ -131,10 +133,11 @@ function Shards({ shards }: { shards: Shard[] }) {
 
 function ShardStatus({ shard }: { shard: Shard }) {
   const troubles = shard.replicas.flatMap(({ node, troubles }) => troubles.map((text) => `node ${node}: ${text}`));
+  const isDegraded = troubles.length > 0 || shard.replicas.length < shard.nodeCount;
   return (
     <>
       {!shard.leader && <Status tone="bad">no leader</Status>}
-      {shard.leader && (troubles.length ? <Status tone="warning">degraded</Status> : <Status tone="good">ok</Status>)}
+      {shard.leader && (isDegraded ? <Status tone="warning">degraded</Status> : <Status tone="good">ok</Status>)}
       {troubles.map((text) => (
         <p class="muted prose">{text}</p>
       ))}
@@ -148,6 +151,6 @@ function collectShards(nodes: NodeReport[]): Shard[] {
   return numbers.map((number) => {
     // A deposed leader may not know it yet, so the highest term decides.
     const replicas = all.filter((replica) => replica.shard === number).sort((a, b) => b.term - a.term);
-    return { number, replicas, leader: replicas.find((replica) => replica.leading) };
+    return { number, replicas, nodeCount: nodes.length, leader: replicas.find((replica) => replica.leading) };
   });
 }
