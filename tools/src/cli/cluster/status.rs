@@ -96,6 +96,15 @@ impl NodeRow {
         }
     }
 
+    fn describe_health(&self) -> String {
+        match self.corrupt_segments {
+            _ if !self.problems.is_empty() => format!(", UNHEALTHY ({})", self.problems.join("; ")),
+            0 if self.scrubbing => ", scrubbing".into(),
+            0 => String::new(),
+            _ => ", repairing".into(),
+        }
+    }
+
     fn describe_level(&self) -> String {
         let (Some(level), Some(directory), Some(known)) = (self.level, self.directory_level, self.known_level) else {
             return "?".into();
