@@ -18,6 +18,11 @@ impl TestNode {
     }
 }
 
+/// Starts a node whose journal keeps the entries between two backups, although an export seals the shards in between.
+fn node_that_keeps_entries() -> TestNode {
+    TestNode::with(tempfile::tempdir().unwrap(), vec!["--set".into(), "journal.keep_for_backups=true".into()])
+}
+
 fn list_files(dir: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(dir).unwrap() {
@@ -30,7 +35,7 @@ fn list_files(dir: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn backups_share_segments_and_each_restores_exactly() {
-    let env = TestNode::new();
+    let env = node_that_keeps_entries();
     env.sign_in("alice");
     let backups = env.path("backups");
     env.send("one");
@@ -298,7 +303,7 @@ fn a_restore_does_not_bring_back_data_erased_after_the_backup() {
 
 #[test]
 fn a_v1_backup_is_readable_and_later_backups_build_on_it() {
-    let env = TestNode::new();
+    let env = node_that_keeps_entries();
     env.sign_in("alice");
     let backups = env.path("backups");
     env.send("one");
