@@ -10,12 +10,16 @@ from pathlib import Path
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 SKEIN = Path(os.environ["SKEIN"])
-TIMEOUT_SECONDS = 180
+TIMEOUT_SECONDS = 120
 NAME_SERVER = "10.0.0.254"
 # This process has the last address of each subnet.
 OWN_ADDRESSES = [f"{NAME_SERVER}/24", "172.28.74.254/24"]
-# The machines' disks are in memory, so their journal files are small.
-BASE_ENVIRONMENT = {"PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "SKEIN_JOURNAL__FILE_BYTES": "4MiB"}
+# The machines share this one's cores, and their disks are in memory. So they get few shards and small journal files.
+BASE_ENVIRONMENT = {
+    "PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+    "SKEIN_JOURNAL__FILE_BYTES": "4MiB",
+    "SKEIN_SHARDS": "2",
+}
 
 
 def run(*command: str | Path) -> str:
