@@ -88,7 +88,10 @@ def check_compose(network: Network) -> None:
     for host, port in (target.split(":") for target in scrape["static_configs"][0]["targets"]):
         wait_for_http(network, f"http://{network.addresses[host]}:{port}/metrics", "\nskein_ready 1")
     status = commands_of("containers.md")["Compose"].split("docker compose exec node-1 ")[1]
-    assert run(*nodes[0][0].command(*shlex.split(status))).count("answers") == 3
+    report = partial(run, *nodes[0][0].command(*shlex.split(status), "-o", "json"))
+    network.wait_until(
+        "three nodes answer", lambda: sum(one["reachable"] for one in json.loads(report())["nodes"]) == 3
+    )
 
     # Clients reach the published ports of HAProxy as localhost, also while a node is down.
     files = network.work / "volume-configuration/files/node-1"
