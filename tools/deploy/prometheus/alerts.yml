@@ -89,7 +89,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: A node avoids leadership because of its disk
+          summary: A node's disk is full, slow or corrupt
           runbook: docs/operations/runbook.md#skeinnodeunhealthy
 
       - alert: SkeinMoveStuck

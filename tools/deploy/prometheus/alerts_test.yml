@@ -153,7 +153,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skein, cluster: main, instance: a, reason: slow_disk, severity: warning }
             exp_annotations:
-              summary: A node avoids leadership because of its disk
+              summary: A node's disk is full, slow or corrupt
               runbook: docs/operations/runbook.md#skeinnodeunhealthy
 
   - interval: 1m
