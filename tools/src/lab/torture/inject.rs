@@ -18,6 +18,7 @@ use tokio::time::{sleep, sleep_until};
 use super::cluster::Cluster;
 use super::fault::FaultKind;
 use super::history::{Fault, Replica};
+use super::membership::is_settled;
 use super::partition::Cut;
 use super::plan::{Injection, RECOVERY_GAP};
 use super::recorder::Recorder;
@@ -146,6 +147,10 @@ impl Injector {
                 restart_and_wait_until_ready(replica, kind, cluster).await?
             }
             _ => with_cluster(cluster, move |cluster| cluster.heal(replica, kind)).await?,
+        }
+        if kind == FaultKind::SyncLies && self.with_node(replica, |node| Ok(node.binary.is_none())).await? {
+            // A node that finds its journal corrupt joins again, and is ready shortly before it votes.
+            self.until_reported(replica, is_settled).await?;
         }
         Ok(holds)
     }

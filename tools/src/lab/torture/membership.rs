@@ -144,6 +144,6 @@ impl Injector {
 }
 
 /// Whether a node is in service, and every shard has the members that the cluster map plans.
-fn is_settled(report: &NodeChange) -> bool {
+pub(super) fn is_settled(report: &NodeChange) -> bool {
     report.state == "active" && report.is_finished && report.shards_done == report.shards
 }
