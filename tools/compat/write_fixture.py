@@ -39,11 +39,23 @@ def write(binary: Path, out: Path, nodes: int) -> None:
         (scratch / "out").mkdir()
         try:
             server.start()
+            if nodes > 1:
+                replace_replicas(server, nodes)
             record(server, scratch / "out", scratch)
         finally:
             server.kill()
         with tarfile.open(out, "x:gz") as archive:
             archive.add(scratch / "out", ".", filter=without_owner)
+
+
+def replace_replicas(server: Server, node: int) -> None:
+    """Makes a node rejoin, so that the fixture holds a changed cluster map and replicas of a later generation."""
+    server.skein.admin("cluster", "status", "--wait")
+    server.kill()
+    for name in ["journal", "segments", "store"]:
+        shutil.rmtree(Path(server.skein.data_dir) / f"node-{node}" / name, ignore_errors=True)
+    server.start()
+    server.skein.admin("cluster", "status", "--wait")
 
 
 def without_owner(entry: tarfile.TarInfo) -> tarfile.TarInfo:
