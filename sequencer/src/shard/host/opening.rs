@@ -320,6 +320,7 @@ impl ShardOpener {
     /// Asks the peers what this node's replica of a shard has acknowledged. Call it before that replica starts.
     pub(super) async fn detect_lost_entries(&self, id: ShardId) -> Result<()> {
         let Some(transport) = &self.others.transport else { return Ok(()) };
+        self.maintenance.repair_manifest(id, &self.cache).await?;
         let us = Replica::new(self.replica, id);
         lost_entries::detect_lost_entries(&**transport, us, &self.others.voters, &self.journal).await
     }

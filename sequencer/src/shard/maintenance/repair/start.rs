@@ -62,15 +62,31 @@ impl Maintenance {
             let Some(path) = file_to_repair(&error).filter(|path| repaired.as_ref() != Some(path)) else {
                 return Err(error);
             };
-            tracing::warn!(shard = shard.0, %error, "cannot load a shard; repairing it from the other nodes");
-            let fetcher =
-                Fetcher { journal: self.journal.clone(), peers: self.peers.clone(), is_stopped: Arc::new(|| false) };
-            if let Err(cause) = (StartupRepair { shard, path: &path, fetcher, cache: &cache }).run().await {
-                tracing::error!(shard = shard.0, path, %cause, "cannot repair a corrupt file");
-                return Err(error);
-            }
+            self.repair_file(shard, &path, error, &cache).await?;
             repaired = Some(path);
         }
+    }
+
+    /// Repairs the shard's manifest if it is corrupt. A start reads the shard's voters from it before anything else.
+    pub(crate) async fn repair_manifest(&self, shard: ShardId, cache: &Arc<BlockCache>) -> Result<()> {
+        let disk = self.journal.disk().clone();
+        match run_blocking(shard, move || Ok(Manifest::load(&*disk, shard)?)).await {
+            Err(error) if corrupt_file(&error).is_some() && !self.peers.nodes().is_empty() => {
+                self.repair_file(shard, &Manifest::path(shard), error, cache).await
+            }
+            loaded => loaded.map(drop),
+        }
+    }
+
+    /// Repairs the file `path`, which has caused `error`. Returns that error if the repair fails.
+    async fn repair_file(&self, shard: ShardId, path: &str, error: Error, cache: &Arc<BlockCache>) -> Result<()> {
+        tracing::warn!(shard = shard.0, %error, "cannot load a shard; repairing it from the other nodes");
+        let fetcher = Fetcher { journal: self.journal.clone(), peers: self.peers.clone(), is_stopped: Arc::new(|| false) };
+        let repair = StartupRepair { shard, path, fetcher, cache };
+        repair.run().await.map_err(|cause| {
+            tracing::error!(shard = shard.0, path, %cause, "cannot repair a corrupt file");
+            error
+        })
     }
 }
 
