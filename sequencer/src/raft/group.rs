@@ -50,6 +50,7 @@ pub(crate) struct Group {
     shard: ShardId,
     replica: ReplicaId,
     raft: Raft,
+    pub(super) journal: Journal,
     /// The transport to the other nodes. `None` on a standalone node.
     transport: Option<Arc<dyn Transport>>,
     /// Which nodes should lead the shard, and which should not.
@@ -122,7 +123,7 @@ impl Group {
         let config = Arc::new(raft_config().validate().map_err(|e| raft_error(shard, &e))?);
         let raft = Raft::new(replica.0, config, peers, log, StateMachine::new(core.clone(), checkpoint)).await;
         let raft = raft.map_err(|e| raft_error(shard, &e))?;
-        let receiving = catch_up::spawn_segment_receiver(core, journal, raft.clone());
+        let receiving = catch_up::spawn_segment_receiver(core, journal.clone(), raft.clone());
         let heard = Arc::new(Mutex::new(Instant::runtime_now()));
         let (server, policy) = (raft.server_metrics(), Arc::default());
         Ok(Group {
@@ -132,6 +133,7 @@ impl Group {
             policy,
             server,
             raft,
+            journal,
             heard,
             votes_from,
             behind,

@@ -5,8 +5,10 @@
 //! granted a lease (a promise not to vote for another node), and openraft keeps leases only in memory.
 
 use std::future::ready;
+use std::time::Duration;
 
 use futures::StreamExt;
+use logstore::{Journal, Refused};
 use openraft::alias::VoteOf;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::base::BoxStream;
@@ -20,18 +22,38 @@ use crate::raft::catch_up::{CatchUpRequest, CatchUpResponse};
 use crate::raft::group::{Group, LEASE};
 use crate::raft::transport::AppendRequestStream;
 use crate::raft::types::{RaftLogId, TypeConfig};
-use crate::runtime::Instant;
+use crate::runtime::{self, Instant};
+
+/// The delay before entries are refused for lack of disk space. It limits how often the leader sends them again.
+const FULL_DISK_PAUSE: Duration = Duration::from_millis(500);
+
+/// Whether the journal is writing its last file and cannot create another. Running out of that file would stop the node,
+/// so the rest of it is kept for votes and purges.
+fn has_used_up_reserve(journal: &Journal) -> bool {
+    matches!(journal.check_room(0), Err(Refused::NoSpace)) && journal.usage().files_ready == 0
+}
 
 impl Group {
     /// Handles a leader's stream of append requests. Responses come in request order, once the entries are durable on
-    /// this node. An invalid request, which no leader could have sent, ends the stream.
+    /// this node. An invalid request, which no leader could have sent, ends the stream. So does a request with
+    /// entries while the disk is full, and the leader then tries again.
     pub(crate) fn receive_appends(
         &self,
         requests: AppendRequestStream,
     ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>> {
         let group = self.clone();
         let heard = requests.take_while(move |request| ready(group.validate_append(request)));
-        self.raft().stream_append(heard).boxed()
+        let journal = self.journal.clone();
+        let accepted = heard.take_while(move |request| {
+            let is_refused = !request.entries.is_empty() && has_used_up_reserve(&journal);
+            async move {
+                if is_refused {
+                    runtime::sleep(FULL_DISK_PAUSE).await;
+                }
+                !is_refused
+            }
+        });
+        self.raft().stream_append(accepted.boxed()).boxed()
     }
 
     /// Handles a heartbeat with a direct call to Raft. Passing it through an append stream would cost an extra task for

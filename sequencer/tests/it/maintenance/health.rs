@@ -67,8 +67,8 @@ async fn a_node_with_a_full_disk_gives_up_leadership_and_catches_up_when_there_i
     for _ in 0..40 {
         second.execute(Command::Send(text(group(), 1, vec![b'x'; 40_000]))).await;
     }
+    until("the node is named", || first.sequencer().health().problems() == ["the disk is full"]).await;
     assert!(!first.shard().leads());
-    assert_eq!(first.sequencer().health().problems(), ["the disk is full"]);
 
     first.disk.heal();
     until("the node leads again", || !first.sequencer().health().is_disk_full && first.shard().leads()).await;

@@ -81,7 +81,8 @@ impl Maintenance {
     /// Repairs the file `path`, which has caused `error`. Returns that error if the repair fails.
     async fn repair_file(&self, shard: ShardId, path: &str, error: Error, cache: &Arc<BlockCache>) -> Result<()> {
         tracing::warn!(shard = shard.0, %error, "cannot load a shard; repairing it from the other nodes");
-        let fetcher = Fetcher { journal: self.journal.clone(), peers: self.peers.clone(), is_stopped: Arc::new(|| false) };
+        let fetcher =
+            Fetcher { journal: self.journal.clone(), peers: self.peers.clone(), is_stopped: Arc::new(|| false) };
         let repair = StartupRepair { shard, path, fetcher, cache };
         repair.run().await.map_err(|cause| {
             tracing::error!(shard = shard.0, path, %cause, "cannot repair a corrupt file");
