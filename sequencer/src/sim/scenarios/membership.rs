@@ -1,10 +1,12 @@
 //! Membership changes under load and faults. The checks are in `sim/invariants/`.
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
 use logstore::id::{NodeId, ReplicaId, ShardId, UserId};
+use logstore::io::faulty::Operation;
 
 use crate::cluster::plants::{PLANTED, Plant};
 use crate::cluster::{Change, ChangeRefused, ChangeStage, MediaDisposition, NodeState};
@@ -246,7 +248,7 @@ fn a_node_with_a_full_disk_is_refused_as_a_replacement() {
     for_seeds(1, "a_node_with_a_full_disk", || async {
         let (mut operator, full) = (Operator::start(3, 0, Faults::None).await, NodeId(3));
         operator.wait_until_all_have_the_map().await;
-        operator.cluster.disk(full).set_capacity(0);
+        operator.cluster.disk(full).fail_under("segments/", Operation::Create, ErrorKind::StorageFull);
         execute_with_retries(&operator.cluster.open, |node| node.shards()[0].clone(), Command::Seal).await;
         let is_full = |cluster: &Cluster| cluster.open.get(full).unwrap().health().is_disk_full;
         operator.wait_until(full, "the disk is full", is_full).await;
