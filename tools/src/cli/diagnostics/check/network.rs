@@ -1,6 +1,6 @@
 //! Checks of what a node needs to accept connections: file descriptors, ports and advertised addresses.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener};
 
 use gateway::config::{Config, RoleName};
@@ -38,13 +38,23 @@ pub(super) fn check_ports(node: &LocalNode) -> Vec<Finding> {
                     false => (Verdict::Ok, "is free".into()),
                 }
             }
-            Err(error) if error.kind() != ErrorKind::AddrInUse => (Verdict::Failed, format!("cannot be used: {error}")),
-            Err(_) if is_running => (Verdict::Ok, "is in use, and the node is running".into()),
-            Err(_) => (Verdict::Failed, "is in use by another process, or for another key".into()),
+            Err(error) => judge_bind_error(&error, is_running),
         };
         findings.push(Finding::new("ports", verdict, format!("{key} {address} {state}")));
     }
     findings
+}
+
+fn judge_bind_error(error: &io::Error, is_running: bool) -> (Verdict, String) {
+    match error.kind() {
+        ErrorKind::AddrInUse if is_running => (Verdict::Ok, "is in use, and the node is running".into()),
+        ErrorKind::AddrInUse => (Verdict::Failed, "is in use by another process, or for another key".into()),
+        // The node may have this capability although this command does not.
+        ErrorKind::PermissionDenied => {
+            (Verdict::Skipped, "needs CAP_NET_BIND_SERVICE, which the packaged systemd unit gives the node".into())
+        }
+        _ => (Verdict::Failed, format!("cannot be used: {error}")),
+    }
 }
 
 fn listen_addresses(config: &Config) -> Vec<(&'static str, SocketAddr)> {
@@ -79,4 +89,16 @@ pub(super) fn check_advertised_addresses(config: &Config) -> Vec<Finding> {
         }
     }
     findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_that_needs_a_privilege_is_skipped_and_not_failed() {
+        let verdict = |kind: ErrorKind| judge_bind_error(&kind.into(), false).0;
+        assert_eq!(verdict(ErrorKind::PermissionDenied), Verdict::Skipped);
+        assert_eq!(verdict(ErrorKind::AddrNotAvailable), Verdict::Failed);
+    }
 }
