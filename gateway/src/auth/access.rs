@@ -54,7 +54,8 @@ pub struct Claims {
     pub name: String,
     /// The token's role.
     pub role: Role,
-    /// The token's session id, or the number of the bot's API key or the service key. 0 for a token minted by an administrator.
+    /// The token's session id, or the number of the bot's API key or the service key. 0 for a token minted by an
+    /// administrator.
     pub session: u64,
     /// For a token without a session: how many times the account had been signed out of all devices when the token was
     /// issued.

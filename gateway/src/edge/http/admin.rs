@@ -40,8 +40,7 @@ pub(super) async fn refuse_if_moved(
 }
 
 /// Whether a request is for an admin operation, or carries a service key or an administrator's token.
-pub(super) fn is_administrative(name: &str, request: &Request) -> bool {
-    let bearer = bearer_token(request.headers());
+pub(super) fn is_administrative(name: &str, bearer: &str) -> bool {
     let needs_admin = Operation::from_name(name).is_some_and(|operation| operation.about().who == Who::Admin);
     needs_admin || is_service_key(bearer) || is_admin_token(bearer)
 }

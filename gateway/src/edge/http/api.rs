@@ -67,10 +67,10 @@ impl ApiState {
 
 /// Handles one request.
 pub(super) async fn call(State(pages): State<HttpState>, Path(name): Path<String>, request: Request) -> Response {
-    let is_administrative = is_administrative(&name, &request);
+    let bearer = bearer_token(request.headers()).to_owned();
     let mut response = match answer(&pages.calls, &name, request).await {
         Ok(answer) => answer.into_response(),
-        Err(fault) if is_administrative => {
+        Err(fault) if is_administrative(&name, &bearer) => {
             count_admin_refusal(&fault);
             error_response(&fault)
         }

@@ -21,6 +21,6 @@ mod registry;
 mod scheduler;
 mod wake;
 
-pub(crate) use admin_refusals::{count_admin_refusal, is_admin_token};
+pub(crate) use admin_refusals::{count_admin_refusal, is_admin_token, register_admin_refusals};
 pub(crate) use gateway::ConnectionGuard;
 pub use gateway::Gateway;

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 
+use crate::edge::session::register_admin_refusals;
+
 mod descriptions;
 mod sampled;
 
@@ -47,6 +49,8 @@ fn register_initial_series() {
     metrics::counter!("skein_seal_failures_total").increment(0);
     metrics::counter!("skein_log_lines_dropped_total").increment(0);
     metrics::counter!("skein_reloads_total", "result" => "failed").increment(0);
+    metrics::counter!("skein_audit_entries_total", "result" => "dropped").increment(0);
+    register_admin_refusals();
 }
 
 /// Renders all metrics in the Prometheus text format.
