@@ -145,9 +145,10 @@ impl Group {
     }
 
     /// Initializes the group with these voters, unless it already has members. Every node of a new group may call this,
-    /// with the same voters. Does nothing unless this replica is one of the founders.
+    /// with the same voters. Does nothing unless this replica is one of the founders: a founder that has joined
+    /// again would otherwise start a second group.
     pub(crate) async fn initialize(&self, voters: &[NodeId]) -> Result<()> {
-        let founders = replica_id::founding_replicas(self.replica, voters);
+        let founders: Vec<ReplicaId> = voters.iter().copied().map(ReplicaId::from).collect();
         if !founders.contains(&self.replica) {
             return Ok(());
         }

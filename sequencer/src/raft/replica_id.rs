@@ -6,8 +6,7 @@
 //!   log are kept or lost together.
 //! - Only [`create_replica`] creates a replica of a generation above 0. Raft traffic never does: each message names its
 //!   target replica, and a node that does not run that replica refuses the message.
-
-use std::collections::BTreeSet;
+//! - A replica of a generation above 0 belongs to a Raft group that exists already, and never founds one.
 
 use logstore::id::{NodeId, ReplicaId, ShardId};
 use logstore::{Journal, ShardLog, Vote};
@@ -34,12 +33,6 @@ pub(crate) async fn create_replica(journal: &Journal, shard: ShardId, id: Replic
 /// The id of the replica whose log is in the journal of `node`. `None` if the journal has nothing of the shard.
 pub(crate) fn stored_replica_id(journal: &Journal, shard: ShardId, node: NodeId) -> Option<ReplicaId> {
     stored_generation(&journal.shard_log(shard)).map(|generation| ReplicaId::new(node, generation))
-}
-
-/// The first voters of a Raft group that the nodes `founders` create, as the replica `us` sees them. Several founders
-/// must agree on their ids, so those have generation 0. A sole founder may have any generation.
-pub(super) fn founding_replicas(us: ReplicaId, founders: &[NodeId]) -> BTreeSet<ReplicaId> {
-    if founders == [us.node()] { BTreeSet::from([us]) } else { founders.iter().copied().map(ReplicaId::from).collect() }
 }
 
 /// Checks that the shard's log in the journal belongs to the replica `id`. An absent log belongs to generation 0.

@@ -20,7 +20,7 @@ use crate::raft::checkpoint::Checkpoint;
 use crate::raft::group::Group;
 use crate::raft::lost_entries::{last_log_position, newest_term_in_log};
 use crate::raft::membership::decode_membership;
-use crate::raft::replica_id::{founding_replicas, stored_generation};
+use crate::raft::replica_id::stored_generation;
 use crate::{Error, Result, runtime};
 
 /// One set of voters, or the two sets of a joint configuration. Empty if no membership is known.
@@ -121,13 +121,13 @@ impl WitnessAnswers<'_> {
         let informed = self.reports.values().chain([self.own]).filter(|report| !report.voter_sets.is_empty());
         match informed.max_by_key(|report| report.acks.own) {
             Some(newest) => newest.voter_sets.clone(),
-            None if self.us.generation() == 0 || self.founders == [self.us.node()] => vec![self.founding_voters()],
+            None if self.us.generation() == 0 => vec![self.founding_voters()],
             None => Vec::new(),
         }
     }
 
     fn founding_voters(&self) -> BTreeSet<ReplicaId> {
-        founding_replicas(self.us, self.founders)
+        self.founders.iter().copied().map(ReplicaId::from).collect()
     }
 }
 
@@ -175,6 +175,12 @@ mod tests {
     fn a_replica_that_was_away_does_not_wait_for_voters_that_have_left() {
         let (_, own) = report(1, 9, &[&[1, 2, 3]]);
         assert!(suffice(&own, false, &[report(5, 40, &[&[1, 4, 5]])]));
+    }
+
+    #[test]
+    fn a_sole_founder_that_has_joined_again_needs_witnesses() {
+        let (us, own) = (ReplicaId::new(NodeId(1), 1), &ReplicaReport::default());
+        assert!(!WitnessAnswers { us, own, founders: &[NodeId(1)], reports: BTreeMap::new() }.suffice(false));
     }
 
     #[test]

@@ -213,6 +213,18 @@ fn a_replica_id_is_created_once_and_never_by_raft_traffic() {
 }
 
 #[test]
+fn a_replica_that_has_joined_never_founds_a_group() {
+    Scenario::run(|scenario| async move {
+        scenario.start(joined(4));
+        until("node 4 runs", || scenario.group(4).is_some()).await;
+        let group = scenario.group(4).unwrap();
+        group.initialize(&[NodeId(4)]).await.unwrap();
+        Simulation::sleep(PATIENCE).await;
+        assert_eq!((group.leading_term(), group.membership().members()), (None, BTreeSet::new()));
+    });
+}
+
+#[test]
 fn a_stale_candidate_gets_no_votes_from_recreated_replicas() {
     Scenario::run(|scenario| async move {
         scenario.add_learners(&[joined(4), joined(5)]).await;
