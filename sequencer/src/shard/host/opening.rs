@@ -278,6 +278,9 @@ impl ShardOpener {
     /// everything committed.
     async fn start_shards(self: &Arc<Self>, ids: BTreeSet<ShardId>, recovered: &mut RecoveredShards) -> Result<()> {
         let mut waiting = VecDeque::from(try_join_all(ids.into_iter().map(|id| self.start_shard(id))).await?);
+        // A repair can delay one shard for long. Peers must not reach the others meanwhile, because they would hand over
+        // leaderships to replicas that accept no proposals yet.
+        waiting.iter().for_each(|one| self.register(&one.group));
         for one in &waiting {
             one.group.initialize(&self.others.voters).await?;
         }
@@ -312,7 +315,6 @@ impl ShardOpener {
         let loaded = runtime::spawn(async move { opener.load_replica(id).await }).done().await;
         let panicked = || Error::Thread { what: "opening", source: std::io::Error::other("a shard's replay panicked") };
         let started = loaded.ok_or_else(panicked)??;
-        self.register(&started.group);
         self.startup.set_stage(id, StartupStage::Recovering(started.group.clone()));
         Ok(started)
     }

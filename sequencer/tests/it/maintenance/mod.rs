@@ -40,10 +40,11 @@ async fn scrub(sequencer: &Sequencer, node: NodeId) -> NodeHealth {
     sequencer.health()
 }
 
-/// A node with one data shard and no read caches.
+/// A node without read caches. Most tests use one data shard.
 struct Node {
     disk: FaultyDisk,
     peering: Peering,
+    shards: u16,
     up: Option<(Arc<Sequencer>, Journal)>,
 }
 
@@ -57,7 +58,8 @@ impl Node {
     async fn start_on(&mut self, listener: TcpListener) {
         let journal_options = JournalOptions { file_bytes: 256 << 10, ..JournalOptions::default() };
         let journal = Journal::open(self.disk.handle(), journal_options, Box::new(|_| {})).unwrap();
-        let options = SequencerOptions { node: self.peering.node, shards: 1, block_cache_bytes: 0, ..options() };
+        let options =
+            SequencerOptions { node: self.peering.node, shards: self.shards, block_cache_bytes: 0, ..options() };
         let opened =
             Sequencer::open_among(options, self.peering.clone(), listener, journal.clone(), Arc::new(SystemClock));
         self.up = Some((timeout(TIMEOUT, opened).await.unwrap().unwrap(), journal));
@@ -111,8 +113,12 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Starts three nodes, and creates the group.
+    /// Starts three nodes, and creates the group if it belongs to the first shard.
     async fn start() -> Cluster {
+        Cluster::with_shards(1).await
+    }
+
+    async fn with_shards(shards: u16) -> Cluster {
         let (mut listeners, mut members) = (Vec::new(), Vec::new());
         for number in 1..=3u64 {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -122,12 +128,14 @@ impl Cluster {
         }
         let node = |own: &ClusterNode| {
             let peering = Peering { cluster: options().history, node: own.node, nodes: members.clone(), tls: None };
-            Node { disk: FaultyDisk::new(), peering, up: None }
+            Node { disk: FaultyDisk::new(), peering, shards, up: None }
         };
         let mut nodes: Vec<Node> = members.iter().map(node).collect();
         join_all(nodes.iter_mut().zip(listeners).map(|(node, listener)| node.start_on(listener))).await;
         let (creator, name, members) = (UserId(1), "repair".to_string(), vec![UserId(2)]);
-        nodes[0].execute(Command::GroupCreate { group: group(), creator, request: id_now(), name, members }).await;
+        if nodes[0].sequencer().shard_of(group()).id() == nodes[0].shard().id() {
+            nodes[0].execute(Command::GroupCreate { group: group(), creator, request: id_now(), name, members }).await;
+        }
         Cluster { nodes, sent: Vec::new() }
     }
 

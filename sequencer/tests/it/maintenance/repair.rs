@@ -130,6 +130,33 @@ async fn a_start_repairs_segments_and_manifests() {
     cluster.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_that_waits_for_a_repair_does_not_disturb_other_shards() {
+    let mut cluster = Cluster::with_shards(2).await;
+    let [first, second, third] = &mut cluster.nodes[..] else { unreachable!() };
+    let sealed = |node: &Node| node.sequencer().shards()[1].read(|_, records| records.sealed().manifest().clone());
+    first.sequencer().shards()[1].seal().await.unwrap();
+    until("all have the segment", || [&*second, &*third].iter().all(|node| sealed(node).last().0 == 1)).await;
+    let path = sealed(first).segments()[0].path();
+    first.stop().await;
+    first.disk.handle().remove(&path).unwrap();
+    // Without their manifests, the peers offer no copy.
+    for peer in [&*second, &*third] {
+        peer.disk.handle().remove(&Manifest::path(ShardId(1))).unwrap();
+    }
+    let commit_then_offer_copy = async {
+        // This outlasts the delay after which the first shard would return to its preferred leader, the first node.
+        for _ in 0..80 {
+            second.execute(Command::Probe).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!(second.scrub().await.scrub_findings, 1);
+    };
+    tokio::join!(first.start(), commit_then_offer_copy);
+    assert_eq!(first.scrub().await.scrub_findings, 0);
+    cluster.stop().await;
+}
+
 /// The command that merges the segments `first` and `first + 1`. The merge runs after the next seal.
 fn merge_two(first: u64) -> Command {
     let [first, last, drops] = [first, first + 1, 0].map(SegmentOrdinal);
