@@ -1,6 +1,7 @@
 //! The changes that an operator requests, and the rules that accept or refuse them.
 //!
-//! Invariants: one change is in progress at a time. Repeating an accepted change leaves the map as it is.
+//! Invariants: one change is in progress at a time. Repeating an accepted change leaves the map as it is, unless the
+//! repetition makes another choice for the media files.
 
 use std::fmt;
 
@@ -84,8 +85,10 @@ impl Removal {
 
 /// Returns the map after `change` is accepted.
 pub(crate) fn decide(map: &ClusterMap, change: Change, health: &Health) -> Result<ClusterMap, ChangeRefused> {
-    if map.is_removed(change.node()) && matches!(change, Change::Remove { .. } | Change::Replace { .. }) {
-        return Ok(map.clone());
+    if let Change::Remove { node, media } | Change::Replace { node, media, .. } = change
+        && let Some(removed) = map.removed.iter().find(|removed| removed.node == node)
+    {
+        return if is_new_choice(media, removed.media) { Err(ChangeRefused::Removed(node)) } else { Ok(map.clone()) };
     }
     let state = state_of_member(map, change.node())?;
     let next = match change {
@@ -118,8 +121,12 @@ fn drain(map: &ClusterMap, node: NodeId, state: NodeState, health: &Health) -> R
 
 fn remove(map: &ClusterMap, removal: Removal, health: &Health) -> Result<ClusterMap, ChangeRefused> {
     let node = removal.node;
-    if map.removal.is_some_and(|running| is_repetition(removal, running)) {
-        return Ok(map.clone());
+    if let Some(running) = map.removal.filter(|running| is_repetition(removal, *running)) {
+        if !is_new_choice(removal.media, running.media) {
+            return Ok(map.clone());
+        }
+        check_media(map, removal, health)?;
+        return Ok(ClusterMap { removal: Some(Removal { media: removal.media, ..running }), ..map.clone() });
     }
     if let Some(other) = map.change_in_progress().filter(|other| *other != Change::Drain { node }) {
         return Err(ChangeRefused::Conflict(other));
@@ -143,6 +150,11 @@ fn remove(map: &ClusterMap, removal: Removal, health: &Health) -> Result<Cluster
 fn is_repetition(requested: Removal, running: Removal) -> bool {
     let has_got_successor = requested.successor == Successor::Awaited && running.successor != Successor::Nobody;
     requested.node == running.node && (requested.successor == running.successor || has_got_successor)
+}
+
+/// Whether the operator has named an heir or given the files up, and that differs from what is `recorded`.
+fn is_new_choice(requested: MediaDisposition, recorded: MediaDisposition) -> bool {
+    matches!(requested, MediaDisposition::Heir(_) | MediaDisposition::GivenUp) && requested != recorded
 }
 
 fn cancel(map: &ClusterMap, node: NodeId, state: NodeState) -> Result<ClusterMap, ChangeRefused> {

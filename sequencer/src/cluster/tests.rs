@@ -140,6 +140,22 @@ fn repeating_a_change_changes_nothing_and_cancelling_it_restores_the_voters() {
 }
 
 #[test]
+fn a_repeated_removal_records_another_media_choice_until_the_node_is_removed() {
+    let heir = |node| remove(3, MediaDisposition::Heir(NodeId(node)));
+    let given_up = accept(&cluster_of(3), remove(3, MediaDisposition::GivenUp));
+    let refused = change::decide(&given_up, heir(1), &all_answer_but(&[1]));
+    assert_eq!(refused, Err(ChangeRefused::TargetSilent(NodeId(1))));
+    let inherited = accept(&given_up, heir(1));
+    for no_choice in [NO_FILES, MediaDisposition::Undecided] {
+        assert_eq!(accept(&inherited, remove(3, no_choice)), inherited);
+    }
+    let removed = settle(inherited);
+    assert_eq!(removed.media_holder(NodeId(3)), Some(NodeId(1)));
+    assert_eq!(accept(&removed, heir(1)), removed);
+    assert_eq!(change::decide(&removed, heir(2), &all_answer_but(&[])), Err(ChangeRefused::Removed(NodeId(3))));
+}
+
+#[test]
 fn a_bad_change_is_refused_with_its_reason() {
     let (one, three) = (cluster_of(1), cluster_of(3));
     let (draining, removing) = (accept(&three, drain(3)), accept(&three, remove(3, NO_FILES)));
