@@ -36,7 +36,7 @@ impl RequestHandler {
     }
 
     pub(crate) async fn handle(&self, question: Bytes) -> Result<Bytes, Status> {
-        let answers = self.answers.get().ok_or_else(|| Status::unavailable("the node is starting"))?;
+        let answers = self.answers.get().ok_or_else(|| Status::unavailable(crate::Sequencer::NODE_IS_STARTING))?;
         answers(question).await.map_err(Status::aborted)
     }
 }

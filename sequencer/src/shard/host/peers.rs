@@ -28,6 +28,9 @@ impl Sequencer {
         self.clock.has_responded_recently(node)
     }
 
+    /// The reason that [`Sequencer::ask_node`] returns if the node answers its peers, but has not opened its shards yet.
+    pub const NODE_IS_STARTING: &str = "the node is starting";
+
     /// Sends an opaque request to the higher layers of another node. On failure, returns a human-readable reason.
     pub async fn ask_node(&self, node: NodeId, question: Bytes) -> std::result::Result<Bytes, String> {
         let nodes = self.cluster_nodes().ok_or("this node is not part of a cluster")?;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args as ClapArgs;
 use gateway::client::{GatewayReport, NodeChange, NodeReport, Shard};
+use sequencer::Sequencer;
 use serde::Serialize;
 
 use super::change::{ChangeRow, POLL_INTERVAL};
@@ -88,7 +89,7 @@ impl Row for NodeRow {
 
 impl NodeRow {
     fn describe_state(&self) -> String {
-        let reachability = if self.reachable { "answers".into() } else { format!("UNREACHABLE ({})", self.why) };
+        let reachability = describe_reachability(&self.why, self.state.as_deref());
         match (&self.state, self.voter) {
             (Some(state), Some(false)) => format!("{reachability} ({state}, does not vote)"),
             (Some(state), _) => format!("{reachability} ({state})"),
@@ -116,6 +117,15 @@ impl NodeRow {
         } else {
             level.to_string()
         }
+    }
+}
+
+/// Describes a node by the reason why it sent no report, which is empty if it sent one, and by its state.
+fn describe_reachability(why: &str, state: Option<&str>) -> String {
+    match (why, state) {
+        ("", _) => "answers".into(),
+        (Sequencer::NODE_IS_STARTING, Some("joining")) => "copies the shards".into(),
+        _ => format!("UNREACHABLE ({why})"),
     }
 }
 
@@ -330,6 +340,12 @@ mod tests {
             digest: Default::default(),
             troubles: Vec::new(),
         }
+    }
+
+    #[test]
+    fn a_joining_node_is_unreachable_only_if_it_does_not_answer_its_peers() {
+        assert_eq!(describe_reachability(Sequencer::NODE_IS_STARTING, Some("joining")), "copies the shards");
+        assert_eq!(describe_reachability("connection refused", Some("joining")), "UNREACHABLE (connection refused)");
     }
 
     #[test]
