@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use fanout::{Code, RequestError};
 use logstore::id::{MediaId, NodeId};
-use sequencer::cluster::MediaDisposition;
+use sequencer::cluster::{MediaDisposition, NodeState};
 
 use crate::backend::handlers::Answer;
 use crate::backend::handlers::cluster::request_from_node;
@@ -42,6 +42,35 @@ pub(super) async fn disposition(
             _ => Ok(MediaDisposition::Undecided),
         },
     }
+}
+
+/// Refuses to replace a node that would accept uploads while it waits for its replacement, because `media` covers only
+/// the files that it has now. A replacement that has caught up causes no wait.
+pub(super) async fn require_no_more_uploads(
+    core: &LocalCore,
+    node: NodeId,
+    replacement: Option<NodeId>,
+    media: MediaDisposition,
+) -> Result<(), RequestError> {
+    let Some(map) = core.sequencer().cluster_map().filter(|_| core.local_media.is_some()) else { return Ok(()) };
+    let state = |node: NodeId| map.node(node).map(|record| record.state);
+    let covers_only_present_files = match media {
+        MediaDisposition::Heir(_) => true,
+        // A repeated command without a media flag keeps the recorded choice.
+        MediaDisposition::NoFiles => map.change_in_progress().is_none_or(|change| change.node() != node),
+        _ => false,
+    };
+    let has_caught_up = |other: NodeId| other != node && state(other).is_some_and(|state| state != NodeState::Joining);
+    let waits_in_service = state(node) == Some(NodeState::Active) && !replacement.is_some_and(has_caught_up);
+    if !covers_only_present_files || !waits_in_service || stored_on(core, node, Vec::new()).await.is_none() {
+        return Ok(());
+    }
+    let what = format!(
+        "node {node} would accept uploads until its replacement has caught up, and those files would be lost: first run \
+         `skein cluster drain {node} --wait`, or add the replacement and name it with --with, or accept the loss with \
+         --give-up-media"
+    );
+    Err(RequestError::new(Code::NotAllowed, what))
 }
 
 /// Fails if `heir` lacks any file in a sample of `node`'s files. A node that does not answer cannot be sampled.

@@ -38,7 +38,9 @@ pub(crate) async fn replace(core: &LocalCore, _: Caller, body: Bytes) -> Answer 
     let proto::ReplaceNode { node, dry_run, media_heir, give_up_media, replacement } = parse(body)?;
     let node = NodeId(node);
     let media = media_heir::disposition(core, node, optional_node(media_heir), give_up_media).await?;
-    start(core, Change::Replace { node, with: optional_node(replacement), media }, dry_run).await
+    let with = optional_node(replacement);
+    media_heir::require_no_more_uploads(core, node, with, media).await?;
+    start(core, Change::Replace { node, with, media }, dry_run).await
 }
 
 pub(crate) async fn cancel(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
