@@ -24,20 +24,34 @@ pub(super) struct JoinClient {
     pub(super) readiness: Arc<Readiness>,
 }
 
+/// Why a join request got no admission.
+pub(super) enum JoinFailure {
+    /// The cluster has refused this node.
+    Refused(StartError),
+    /// No node answered in time. The cluster may still have admitted this node.
+    TimedOut(StartError),
+}
+
+impl From<JoinFailure> for StartError {
+    fn from((JoinFailure::Refused(error) | JoinFailure::TimedOut(error)): JoinFailure) -> StartError {
+        error
+    }
+}
+
 impl JoinClient {
     /// Repeats the request until a node admits or refuses this node, for at most `patience`.
-    pub(super) async fn until_answered(&self, patience: Duration) -> Result<Joined, StartError> {
+    pub(super) async fn until_answered(&self, patience: Duration) -> Result<Joined, JoinFailure> {
         let (began, mut last_reason) = (Instant::now(), String::new());
         loop {
-            let why = match self.ask_each_node().await? {
+            let why = match self.ask_each_node().await.map_err(JoinFailure::Refused)? {
                 Ok(joined) => return Ok(joined),
                 Err(why) => why,
             };
             if began.elapsed() > patience {
-                return Err(StartError::new(
+                return Err(JoinFailure::TimedOut(StartError::new(
                     format!("no node of the cluster is reachable and ready to admit this node: {why}"),
                     "remove that cause, or correct --join; then start this node again",
-                ));
+                )));
             }
             if why != last_reason {
                 tracing::info!(%why, "the cluster has not admitted this node yet");

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Invariants: no replica is touched before the admission. A rejoin that is interrupted before `node.toml` is written
-//! resumes at the next start.
+//! resumes at the next start, and so does one that got no answer.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -23,7 +23,7 @@ use super::{CachedPeers, Hex, Member, REPLICA_DIRS, read_toml, write_toml};
 use crate::node::bootstrap::{CLUSTER_UNREACHABLE_TIMEOUT, own_address, remove_if_exists};
 use crate::node::data_dir::{Identity, io, write_identity};
 use crate::node::error::StartError;
-use crate::node::join_request::JoinClient;
+use crate::node::join_request::{JoinClient, JoinFailure};
 use crate::node::{PreparedNode, keys, level, peer_address};
 
 const REJOINING_FILE: &str = "rejoining.toml";
@@ -69,17 +69,11 @@ impl PreparedNode {
         let Some(former_key) = self.identity.key.filter(|_| can_rejoin) else { return Err(cause) };
         tracing::error!("{}; asking the cluster for new replicas", cause.what);
         let rejoining = Rejoining { former_key: Hex(former_key), key: Hex(rand::random()) };
-        let path = self.config.data_dir.join(REJOINING_FILE);
+        let (client, path) = (self.join_client(member, rejoining)?, self.config.data_dir.join(REJOINING_FILE));
         write_toml(&path, "Identifies this node while it asks for new replicas.", &rejoining)
             .map_err(io("write", &path))?;
-        match self.request_readmission(member, rejoining, loss).await {
-            Ok(admission) => self.finish_rejoin(member, rejoining, &admission),
-            Err(failure) => {
-                remove_if_exists(&path)?;
-                let what = format!("{}; the cluster has not supplied new replicas: {}", cause.what, failure.what);
-                Err(StartError::new(what, cause.remedy))
-            }
-        }
+        let joined = request_first_readmission(&client, loss.patience(), &path, cause).await?;
+        self.finish_rejoin(member, rejoining, &self.own_admission(member, joined)?)
     }
 
     /// Continues a rejoin that an earlier process began, if there is one.
@@ -89,8 +83,9 @@ impl PreparedNode {
             Some(rejoining) if Some(rejoining.former_key.0) == self.identity.key => {
                 // The file stays after a failure, because the earlier process may have been admitted with its key.
                 let remedy = format!("start again, or remove {} to use the old replicas", path.display());
-                let admission = self.request_readmission(member, rejoining, Loss::Corrupt).await;
-                let admission = admission.map_err(|failure| StartError::new(failure.what, remedy))?;
+                let joined = self.join_client(member, rejoining)?.until_answered(Loss::Corrupt.patience()).await;
+                let joined = joined.map_err(|failure| StartError::new(StartError::from(failure).what, remedy))?;
+                let admission = self.own_admission(member, joined)?;
                 self.finish_rejoin(member, rejoining, &admission).map(Some)
             }
             Some(_) => remove_if_exists(&path).map(|()| None),
@@ -119,23 +114,22 @@ impl PreparedNode {
         Ok(member)
     }
 
-    async fn request_readmission(
-        &self,
-        member: &Member,
-        rejoining: Rejoining,
-        loss: Loss,
-    ) -> Result<Admission, StartError> {
+    fn join_client(&self, member: &Member, rejoining: Rejoining) -> Result<JoinClient, StartError> {
         let own = self.known_peers(member)?.nodes.into_iter().find(|one| one.node == self.identity.node);
         let address = peer_address::new_address(&self.config).or(own.map(|own| own.address));
         let address = address.map_or_else(|| own_address(&self.config), Ok)?;
-        let client = JoinClient {
+        Ok(JoinClient {
             addresses: self.peer_addresses(member)?,
             request: JoinRequest { key: rejoining.key.0, address, common: keys::fingerprint(&self.config)? },
             former_key: Some(rejoining.former_key.0),
             tls: self.certificates.peer_tls_config(),
             readiness: self.http_server.readiness.clone(),
-        };
-        match client.until_answered(loss.patience()).await? {
+        })
+    }
+
+    /// Checks that an answer admits this node to its own cluster.
+    fn own_admission(&self, member: &Member, joined: Joined) -> Result<Admission, StartError> {
+        match joined {
             Joined::Running(admission)
                 if (admission.cluster, admission.node) == (member.file.cluster, self.identity.node) =>
             {
@@ -170,6 +164,27 @@ impl PreparedNode {
     }
 }
 
+/// Asks for new replicas with the new key in `key_file`. Only a refusal deletes that file: after a timeout, the cluster
+/// may have recorded the key, and then accepts no other.
+async fn request_first_readmission(
+    client: &JoinClient,
+    patience: Duration,
+    key_file: &Path,
+    cause: StartError,
+) -> Result<Joined, StartError> {
+    let (failure, remedy) = match client.until_answered(patience).await {
+        Ok(joined) => return Ok(joined),
+        Err(JoinFailure::Refused(failure)) => {
+            remove_if_exists(key_file)?;
+            (failure, cause.remedy)
+        }
+        Err(JoinFailure::TimedOut(failure)) => {
+            (failure, format!("start again to repeat the request, or remove {} and {}", key_file.display(), cause.remedy))
+        }
+    };
+    Err(StartError::new(format!("{}; the cluster has not supplied new replicas: {}", cause.what, failure.what), remedy))
+}
+
 /// Moves the replicas into [`DAMAGED_DIR`]. A directory that is a mount point cannot be moved, and is emptied instead.
 fn set_replicas_aside(dir: &Path) -> Result<(), StartError> {
     let damaged = dir.join(DAMAGED_DIR);
@@ -186,4 +201,31 @@ fn set_replicas_aside(dir: &Path) -> Result<(), StartError> {
     }
     tracing::warn!(path = %damaged.display(), "the old replicas are set aside until the new ones have caught up");
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::edge::http::Readiness;
+
+    #[tokio::test]
+    async fn the_new_key_is_kept_if_the_answer_to_a_rejoin_is_lost() {
+        let peer = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = peer.local_addr().unwrap().to_string();
+        tokio::spawn(async move { while peer.accept().await.is_ok() {} });
+        let client = JoinClient {
+            addresses: vec![address.clone()],
+            request: JoinRequest { key: 2, address, common: String::new() },
+            former_key: Some(1),
+            tls: None,
+            readiness: Arc::new(Readiness::starting()),
+        };
+        let key_file = tempfile::NamedTempFile::new().unwrap();
+        let cause = StartError::new("the journal is corrupt", "repair it");
+        let failed = request_first_readmission(&client, Duration::ZERO, key_file.path(), cause).await;
+        assert!(failed.is_err_and(|error| error.remedy.contains("start again")));
+        assert!(key_file.path().exists());
+    }
 }
