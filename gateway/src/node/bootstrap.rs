@@ -11,6 +11,8 @@
 //! - A node id is persisted before it is returned to anyone.
 //! - No node of a new cluster starts serving until all its nodes have been assigned their ids.
 //! - `node.toml` is written last, so an interrupted bootstrap resumes where it stopped.
+//! - `founding.toml` and `joining.toml` stay until the shards have opened. Only with `founding.toml` may the sole founder
+//!   of a cluster start with an empty journal.
 //! - A refused join request changes nothing.
 
 use std::path::Path;
@@ -36,7 +38,7 @@ use super::status::StatusSource;
 use crate::config::{Config, MemoryPlan};
 use crate::edge::http::{Readiness, StatusPage};
 
-const FOUNDING_FILE: &str = "founding.toml";
+pub(super) const FOUNDING_FILE: &str = "founding.toml";
 const JOINING_FILE: &str = "joining.toml";
 /// How long a joining node waits for the cluster to be reachable. The operator should have started the first node by
 /// then.
@@ -97,7 +99,9 @@ pub(super) async fn resolve_cluster(
         if file.is_none() && !config.cluster.join.is_empty() {
             require_unused_directory(lock)?;
         }
-        remove_bootstrap_files(dir)?;
+        if file.is_none() {
+            remove_bootstrap_files(dir)?;
+        }
         return Ok(file.map(Member::of));
     }
     let (founding, is_joining) =
@@ -137,7 +141,6 @@ pub(super) async fn resolve_cluster(
         }
     };
     member.file.init_locked_directory(lock, node, level, config.dev, now)?;
-    remove_bootstrap_files(dir)?;
     Ok(Some(member))
 }
 
@@ -302,8 +305,13 @@ fn write_joining_file(dir: &Path, key: u128, cluster: Option<HistoryId>) -> Resu
     Ok(write_synced(&path, text.as_bytes()).map_err(io("write", &path))?)
 }
 
-/// Removes `founding.toml` and `joining.toml`, which are obsolete once the node's identity file exists.
-fn remove_bootstrap_files(dir: &Path) -> Result<(), StartError> {
+/// Whether the directory belongs to the first node of a cluster whose shards have never opened.
+pub(super) fn is_founding(dir: &Path) -> bool {
+    dir.join(FOUNDING_FILE).exists()
+}
+
+/// Removes `founding.toml` and `joining.toml`, which are obsolete once the node's shards have opened.
+pub(super) fn remove_bootstrap_files(dir: &Path) -> Result<(), StartError> {
     [FOUNDING_FILE, JOINING_FILE].into_iter().try_for_each(|name| remove_if_exists(&dir.join(name)))
 }
 

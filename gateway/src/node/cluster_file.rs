@@ -107,6 +107,12 @@ impl ClusterFile {
             Some(known) if (known.node, known.history, known.key) == (node, self.cluster, key) => Ok(()),
             Some(_) => Err(invalid_file_error(&dir.join(CLUSTER_FILE), "the directory belongs to another node")),
             None => {
+                if self.nodes.len() == 1 {
+                    // This file lets a sole founder start with an empty journal.
+                    let path = dir.join(super::bootstrap::FOUNDING_FILE);
+                    let text = self.to_toml(Some(Bootstrap { wanted: 1, level }));
+                    write_synced(&path, text.as_bytes()).map_err(io("write", &path))?;
+                }
                 self.write(dir)?;
                 held.write_identity(&identity)
             }

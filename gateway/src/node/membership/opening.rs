@@ -7,8 +7,10 @@ use logstore::io::{Part, Written};
 use sequencer::{MemberOptions, PeerList, Peering, Sequencer, SequencerOptions, Startup};
 
 use super::rejoin::Loss;
+use super::removal::leave_during_start;
 use super::{CachedPeers, Member};
 use crate::config::Size;
+use crate::node::bootstrap::{is_founding, remove_bootstrap_files};
 use crate::node::checks::{inconsistent_cluster_files_error, require_matching_segments};
 use crate::node::error::{self, StartError};
 use crate::node::port::Port;
@@ -67,6 +69,11 @@ impl PreparedNode {
             logstore::Error::Rot { .. } => OpenError::Lost(Loss::Corrupt, error::from_logstore(failure, dir)),
             _ => OpenError::Other(error::from_logstore(failure, dir)),
         })?;
+        // A sole founder has no peer that could tell it that the cluster exists already. It would create a second one.
+        if member.file.nodes.len() == 1 && member.joined.is_none() && journal.shards().is_empty() && !is_founding(dir) {
+            close(journal).await;
+            return Err(OpenError::Lost(Loss::Missing, self.founder_without_journal_error()));
+        }
         self.report_progress(member, member_options.startup.clone(), written.clone());
         let options = SequencerOptions { shards: member.file.shards, ..sequencer_options(config, &self.identity) };
         let listener = port.listen()?;
@@ -74,13 +81,30 @@ impl PreparedNode {
         match Sequencer::open_member(options, peering, listener, journal.clone(), self.clock.clone(), member_options)
             .await
         {
-            Ok(sequencer) => Ok((journal, sequencer)),
+            Ok(sequencer) => {
+                remove_bootstrap_files(dir)?;
+                Ok((journal, sequencer))
+            }
+            Err(failure @ sequencer::Error::Removed { .. }) => {
+                close(journal).await;
+                leave_during_start(dir, self.identity.node)?;
+                Err(error::from_sequencer(failure, dir).into())
+            }
             Err(failure @ (sequencer::Error::NoReplicas { .. } | sequencer::Error::ReplicaLost { .. })) => {
-                let _ = tokio::task::spawn_blocking(move || journal.close()).await;
+                close(journal).await;
                 Err(OpenError::Lost(Loss::Missing, error::from_sequencer(failure, dir)))
             }
             Err(failure) => Err(error::from_sequencer(failure, dir).into()),
         }
+    }
+
+    fn founder_without_journal_error(&self) -> StartError {
+        let (node, dir) = (self.identity.node, self.config.data_dir.display());
+        StartError::new(
+            format!("node {node} has founded a cluster, but its journal in {dir} is empty"),
+            "if the cluster has other nodes, start this node with --join and the address of one; otherwise restore a \
+             backup",
+        )
     }
 
     fn member_options(&self, member: &Member, cached: Option<CachedPeers>) -> Result<MemberOptions, StartError> {
@@ -111,4 +135,9 @@ impl PreparedNode {
             Some(format!("{} (joining; {} written so far)", startup.waiting_for()?, Size(mebibytes << 20)))
         });
     }
+}
+
+/// Closes the journal of a start that has failed. That failure is reported, and not one of the closing.
+async fn close(journal: Journal) {
+    let _ = tokio::task::spawn_blocking(move || journal.close()).await;
 }

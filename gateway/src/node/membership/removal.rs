@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use futures::future::BoxFuture;
+use logstore::id::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::rejoin::DAMAGED_DIR;
@@ -47,9 +48,7 @@ impl Node {
             return Ok(());
         }
         let dir = self.config.data_dir.clone();
-        let removed = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
-        let (path, marker) = (dir.join(REMOVED_FILE), Removed { node: self.identity.node.0, removed });
-        write_toml(&path, "This node has been removed from its cluster.", &marker).map_err(io("write", &path))?;
+        mark_removed(&dir, self.identity.node)?;
         let deadline = tokio::time::Instant::now() + LINGER_TIMEOUT;
         while self.components.gateway.connections() > 0 && tokio::time::Instant::now() < deadline {
             tokio::time::sleep(LINGER_POLL_INTERVAL).await;
@@ -69,6 +68,19 @@ pub(in crate::node) fn refuse_removed_directory(dir: &Path) -> Result<(), StartE
     let Some(Removed { node, removed }) = read_toml(&dir.join(REMOVED_FILE))? else { return Ok(()) };
     delete_replicas(dir)?;
     Err(removed_node_error(format!("node {node} was removed from its cluster at {removed}"), dir))
+}
+
+/// Marks the directory of a node that learns of its removal while it starts, and deletes its replicas. The journal must
+/// be closed.
+pub(super) fn leave_during_start(dir: &Path, node: NodeId) -> Result<(), StartError> {
+    mark_removed(dir, node)?;
+    delete_replicas(dir)
+}
+
+fn mark_removed(dir: &Path, node: NodeId) -> Result<(), StartError> {
+    let removed = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
+    let (path, marker) = (dir.join(REMOVED_FILE), Removed { node: node.0, removed });
+    Ok(write_toml(&path, "This node has been removed from its cluster.", &marker).map_err(io("write", &path))?)
 }
 
 fn delete_replicas(dir: &Path) -> Result<(), StartError> {
