@@ -9,11 +9,11 @@ use serde_json::Value;
 
 use crate::support::test_node::{CommandOutput, TIMEOUT, TestNode};
 
-/// Three simulated machines, and the commands run on them.
+/// Four simulated machines, and the commands run on them.
 struct Machines {
     env: TestNode,
     /// The client, HTTP and peer ports of each node.
-    ports: [[u16; 3]; 3],
+    ports: [[u16; 3]; 4],
 }
 
 /// A node's process and its log. Dropping it kills the process.
@@ -38,20 +38,22 @@ impl Drop for NodeProcess {
 }
 
 impl Machines {
-    /// Creates a CA, a certificate for each node, and shared keys.
+    /// Creates a certificate for each node, and shared keys. Node 4 gets its certificate from another CA.
     fn new() -> Machines {
         let free = || TcpListener::bind("127.0.0.1:0").unwrap();
-        let taken: Vec<[TcpListener; 3]> = (0..3).map(|_| [free(), free(), free()]).collect();
-        let ports = [0, 1, 2].map(|at: usize| [0, 1, 2].map(|of: usize| taken[at][of].local_addr().unwrap().port()));
+        let taken: Vec<[TcpListener; 3]> = (0..4).map(|_| [free(), free(), free()]).collect();
+        let ports = [0, 1, 2, 3].map(|at: usize| [0, 1, 2].map(|of: usize| taken[at][of].local_addr().unwrap().port()));
         let site = Machines { env: TestNode::unstarted(tempfile::tempdir().unwrap()), ports };
-        site.run(&["cluster", "ca", "init", "--dir", &site.path("ca")]).done();
-        for node in ["1", "2", "3"] {
-            let (ca, out) = (site.path("ca"), site.path(&format!("tls-{node}")));
+        for ca in ["ca", "other-ca"] {
+            site.run(&["cluster", "ca", "init", "--dir", &site.path(ca)]).done();
+        }
+        for (node, ca) in [("1", "ca"), ("2", "ca"), ("3", "ca"), ("4", "other-ca")] {
+            let (ca, out) = (site.path(ca), site.path(&format!("tls-{node}")));
             let issue = ["cluster", "ca", "issue", "--dir", &ca, "--node", node, "--host", "127.0.0.1", "--out", &out];
             site.run(&issue).done();
         }
         site.run(&["config", "init-keys", "--data-dir", &site.path("data-1")]).done();
-        for node in [2, 3] {
+        for node in [2, 3, 4] {
             let keys = site.path(&format!("data-{node}/keys"));
             std::fs::create_dir_all(&keys).unwrap();
             for name in ["token.pem", "admin.pem"] {
@@ -142,6 +144,7 @@ fn a_cluster_starts_once_all_three_nodes_have_joined_even_if_one_joins_twice() {
     site.assert_join_refused(3, 1, "node 1 has already joined, with a different data directory");
     drop(site.start(3, true).wait_for_log("admitted to the cluster"));
     let all = [site.start(2, true), site.start(3, true), first].map(|node| node.wait_for_log("is ready"));
+    site.assert_join_refused(4, 4, "certificate");
     let status = site.status();
     let nodes = status["nodes"].as_array().unwrap();
     assert!(nodes.iter().all(|node| node["reachable"] == true), "{status}");

@@ -6,6 +6,7 @@ mod load;
 use std::process::Command;
 
 use gateway::cluster_file::ClusterFile;
+use logstore::id::NodeId;
 
 use self::cluster::{Cluster, unused_addresses, wait_until};
 use self::load::{Load, stored_texts};
@@ -71,9 +72,12 @@ fn drain_and_return_the_followed_node(cluster: &mut Cluster) {
 }
 
 fn replace_node_1_although_its_replacement_is_killed(cluster: &mut Cluster) {
+    cluster.assert_refused("replace 1", "would accept uploads");
+    cluster.assert_refused("replace 1 --media-heir 2", "would accept uploads");
+    cluster.run("drain 1 --wait");
     cluster.run("replace 1");
     assert_eq!(cluster.run("cancel 1 --wait")["state"], "active");
-    assert_eq!(cluster.run("replace 1")["finished"], false);
+    assert_eq!(cluster.run("replace 1 --give-up-media")["finished"], false);
     cluster.assert_refused("drain 2", "the replacement of node 1 is in progress");
     assert_eq!(cluster.run("status")["changes"][0]["stage"], "waiting for the replacement to join");
     cluster.join(4, 2);
@@ -101,10 +105,16 @@ fn remove_node_3_through_itself(cluster: &mut Cluster) {
     let own = cluster.machine(3).clients;
     assert_eq!(cluster.run(&format!("remove 3 --give-up-media --wait --server {own}"))["state"], "removed");
     assert_has_left(cluster, 3);
+    cluster.assert_refused("remove 3 --media-heir 4", "node 3 has been removed");
 }
 
 fn assert_has_left(cluster: &mut Cluster, node: u64) {
     assert_eq!(cluster.running.remove(&node).unwrap().wait_for_exit(), Some(0));
+    assert_replicas_are_deleted(cluster, node);
+}
+
+fn assert_replicas_are_deleted(cluster: &Cluster, node: u64) {
+    assert!(cluster.data(node).join("removed.toml").exists());
     assert!(!cluster.data(node).join("journal").exists() && !cluster.data(node).join("segments").exists());
 }
 
@@ -189,7 +199,27 @@ fn remove_node_3_while_it_is_down(cluster: &mut Cluster) {
     assert_eq!(cluster.run("remove 3 --give-up-media --wait")["state"], "removed");
     cluster.assert_start_refused(3, &[], "node 3 was removed from its cluster");
     assert_eq!(cluster.states(), "1 active, 2 active");
-    assert!(cluster.data(3).join("journal").exists(), "a refused start deletes nothing");
+    assert_replicas_are_deleted(cluster, 3);
+}
+
+#[test]
+fn a_sole_founder_that_has_lost_its_journal_does_not_found_its_cluster_again() {
+    let mut cluster = Cluster::in_env(TestNode::unstarted(tempfile::tempdir().unwrap()));
+    let (plan, data) = (ClusterFile::plan(2, &[cluster.machine(1).peers]), cluster.data(1));
+    plan.found(&data, NodeId(1), true, "now").unwrap();
+    cluster.spawn(1, &[]);
+    cluster.wait_until_ready(1);
+    cluster.kill(1);
+    let old_disk = cluster.env.path("old-disk");
+    std::fs::rename(&data, &old_disk).unwrap();
+    std::fs::create_dir(&data).unwrap();
+    for name in ["node.toml", "cluster.toml"] {
+        std::fs::copy(old_disk.join(name), data.join(name)).unwrap();
+    }
+    // The first attempt leaves an empty journal behind.
+    for _ in 0..2 {
+        cluster.assert_start_refused(1, &[], "node 1 has founded a cluster, but its journal");
+    }
 }
 
 #[test]
