@@ -178,9 +178,10 @@ async fn request_first_readmission(
             remove_if_exists(key_file)?;
             (failure, cause.remedy)
         }
-        Err(JoinFailure::TimedOut(failure)) => {
-            (failure, format!("start again to repeat the request, or remove {} and {}", key_file.display(), cause.remedy))
-        }
+        Err(JoinFailure::TimedOut(failure)) => (
+            failure,
+            format!("start again to repeat the request, or remove {} and {}", key_file.display(), cause.remedy),
+        ),
     };
     Err(StartError::new(format!("{}; the cluster has not supplied new replicas: {}", cause.what, failure.what), remedy))
 }
