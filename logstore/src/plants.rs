@@ -12,7 +12,8 @@ use std::sync::atomic::{AtomicU8, Ordering};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Plant {
-    /// Not a bug: writes stay in the process's memory until they are synced, so that kill -9 acts like a power cut.
+    /// Simulates power loss, rather than injecting a bug: writes stay in the process's memory until they are synced, so
+    /// that kill -9 acts like a power cut.
     PowerCut = 1,
     /// Like [`Plant::PowerCut`], but in addition seven out of eight journal syncs do nothing.
     DropSync = 2,

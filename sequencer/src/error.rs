@@ -95,7 +95,7 @@ pub enum Error {
     /// Another process is running as this node: one of the two data directories is a copy of the other.
     #[error("node {node} is already running at {address}: a copy of its data directory cannot run as another node")]
     Twin {
-        /// The node id that both use.
+        /// The node id that this process and another running process both use.
         node: NodeId,
         /// The address at which peers reach the other process.
         address: String,

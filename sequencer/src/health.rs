@@ -12,7 +12,7 @@ pub struct NodeHealth {
     pub is_disk_full: bool,
     /// The typical time of the journal's recent syncs. `None` if there has been no sync yet.
     pub sync_time: Option<Duration>,
-    /// The number of quarantined segments.
+    /// The number of segments that are quarantined because they are suspected of corruption.
     pub corrupt_segments: u32,
     /// The number of quarantined segments that an attempt has failed to repair.
     pub unrepaired_segments: u32,

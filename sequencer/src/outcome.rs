@@ -57,7 +57,7 @@ pub struct Stored {
     pub seq: SeqId,
     /// The message id assigned by the server.
     pub server_msg_id: ServerMsgId,
-    /// The log time of the message's entry.
+    /// The timestamp of the log entry that holds the message.
     pub time: TimeMs,
     /// Whether this was a retry of a message that was already stored.
     pub duplicate: bool,

@@ -234,7 +234,7 @@ pub struct TailReader {
     kept: Arc<SharedRing>,
     after: LogIndex,
     has_priority: bool,
-    /// When the oldest entry of the last read was applied.
+    /// The time at which the oldest entry returned by the last read was applied.
     applied_at: Option<Instant>,
 }
 

@@ -82,8 +82,8 @@ impl UnreadSpan {
         self.blocks = blocks.clone();
     }
 
-    /// Counts the unread messages, without the mentions by users whom `user` has blocked. If their account cannot be
-    /// read, all mentions count.
+    /// Counts the unread messages. Mentions by users whom `user` has blocked do not count as mentions. If the account
+    /// of `user` cannot be read, all mentions count.
     pub async fn count_with_blocks(mut self, user: UserId, id: ConversationId, sequencer: &Sequencer) -> UnreadCounts {
         if self.countable > 0 {
             self.blocks = Blocks::load(sequencer, user).await.unwrap_or_default();

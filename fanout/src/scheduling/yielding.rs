@@ -47,7 +47,7 @@ pub async fn yield_now() {
 
 /// The schedule of work periods and sleeps.
 struct DutyCycle {
-    /// The start of the current work period or, during a sleep, of the next.
+    /// When the current work period started or, during a sleep, when the next one starts.
     begins: Instant,
     last_step: Instant,
 }

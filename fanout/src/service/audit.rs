@@ -64,7 +64,7 @@ impl Audit {
         async move { drop(tokio::time::timeout(STORE_WAIT, storing).await) }
     }
 
-    /// Whether the cluster's format level is too low to store entries.
+    /// Whether the cluster's format level is too low to store audit log entries.
     pub fn needs_upgrade(&self) -> bool {
         self.shard().level() < Level::FIFTH
     }
@@ -93,7 +93,8 @@ impl Audit {
     }
 }
 
-/// Proposes an entry until it is stored or cannot be. Returns the label of the result in metrics.
+/// Proposes an audit entry, retrying until it is stored or can no longer be stored. Returns the metrics label for the
+/// result.
 async fn store(shard: &Arc<Shard>, command: Command) -> &'static str {
     // The leader may run an older release, which must not be sent a command that it cannot decode.
     if shard.level() < Level::FIFTH {

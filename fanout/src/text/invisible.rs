@@ -69,7 +69,8 @@ impl InvisibleChar {
             '\u{200c}' | '\u{200d}' => uses_joiners(base) || uses_joiners(next),
             '\u{200e}' | '\u{200f}' | '\u{61c}' => self.has_right_to_left,
             '\u{180b}'..='\u{180f}' => script == Script::Mongolian,
-            // These scripts have no spaces between words, and their keyboards offer a zero-width space.
+            // Allow a zero-width space in these scripts: they have no spaces between words, and their keyboards offer
+            // it.
             '\u{200b}' => [Script::Khmer, Script::Lao, Script::Myanmar, Script::Thai].contains(&script),
             // In Hebrew, the combining grapheme joiner keeps two vowel marks in order.
             '\u{34f}' => script == Script::Hebrew,

@@ -37,7 +37,7 @@ const NAME_BYTES_MAX: usize = 64;
 pub enum Auditing {
     /// Every request is recorded.
     Always,
-    /// One task makes thousands of requests, so only some of them are recorded.
+    /// Only some requests are recorded in the audit log, because a single task makes thousands of them.
     Sampled,
     /// The operation reveals no credential and no message, or continues an action that is already recorded.
     Never,

@@ -144,7 +144,7 @@ pub fn encode_with(out: &mut BytesMut, flags: u8, operation: u16, request_id: u3
 #[inline]
 pub fn encode(out: &mut BytesMut, flags: u8, operation: u16, request_id: u32, body: &impl prost::Message) {
     encode_with(out, flags, operation, request_id, |out| {
-        // A BytesMut grows: encoding into it cannot run out of room.
+        // Encoding cannot run out of room, because a `BytesMut` grows as needed.
         body.encode_raw(out);
     });
 }

@@ -73,8 +73,8 @@ pub const HTTP_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 pub const HTTP_REQUESTS_MAX: usize = 128;
 /// Maximum number of concurrent media transfers. Each holds one chunk in memory.
 pub const HTTP_TRANSFERS_MAX: usize = 128;
-/// Maximum number of requests in progress on one HTTP/2 connection. Each can keep a response in memory that the client
-/// does not read.
+/// Maximum number of requests in progress on one HTTP/2 connection. Each request can hold a response in memory for as
+/// long as the client does not read it.
 pub const HTTP2_STREAMS_MAX: usize = 16;
 /// Maximum size of a binary WebSocket message from a client: as many frames as a connection may have in flight. A text
 /// message is limited to [`HTTP_REQUEST_BYTES_MAX`].

@@ -283,7 +283,7 @@ operations! {
             refuses NoSuchConversation TooLong Importing,
             limits draft_bytes[SetDraft.text],
             handler member::settings::draft;
-        /// Forwards messages, merged into one.
+        /// Forwards several messages, combined into a single message.
         ForwardMessages = 46, "message.forward", ForwardMessages => ForwardReply, User, Repeats,
             refuses NoSuchUser NoSuchConversation NotMember NotAllowed TooLong TooMany BadRange IdempotencyConflict
                 ClockSkew Expired LimitReached Importing Muted AdminsPost Dissolved SlowMode NoSuchMedia NotUploaded

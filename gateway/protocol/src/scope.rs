@@ -94,7 +94,7 @@ impl Scopes {
 pub enum ForBots {
     /// Allowed with any key.
     Always,
-    /// Allowed with a key that has this scope.
+    /// Bots may request the operation with an API key that has this scope.
     With(Scope),
     /// Bots may never request the operation.
     Never,

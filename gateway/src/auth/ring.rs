@@ -103,7 +103,7 @@ impl KeyRing {
         self.issue_for_service_key(None, scopes, now, expires)
     }
 
-    /// Like `issue_for_service`, with the number that identifies the service key as the token's session.
+    /// Like `issue_for_service`, but also stores the service key's identifying number in the token's session claim.
     pub(super) fn issue_for_service_key(
         &self,
         key: Option<u64>,

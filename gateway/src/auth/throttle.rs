@@ -10,8 +10,8 @@ use std::time::Duration;
 use fanout::give_way;
 use tokio::sync::Semaphore;
 
-/// Default number of concurrent signature checks. A higher number would be no faster with few CPU cores, and with many
-/// CPU cores this number allows about 20,000 checks per second.
+/// Default number of concurrent signature checks. On a machine with few CPU cores, a higher number would be no faster.
+/// On one with many cores, this number allows about 20,000 checks per second.
 const DEFAULT_PERMITS: usize = 2;
 /// How long to hold a concurrency permit while another node verifies a token. A slower response means that the node is
 /// distant or down, not busy verifying, so the permit is released. Timers round this duration up.

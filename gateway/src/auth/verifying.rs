@@ -43,7 +43,7 @@ pub struct RefreshBearer {
 #[error("the token is missing, expired, or was not issued by this server")]
 pub struct TokenError;
 
-/// Keys that check tokens.
+/// The set of keys that verify token signatures.
 pub struct VerifyingRing {
     token_keys: Vec<TrustedKey>,
     admin_keys: Vec<TrustedKey>,

@@ -9,7 +9,7 @@ use crate::auth::{Claims, Role};
 /// that is not in the schema, so older core nodes skip it.
 pub(crate) const SESSION_CHECK_BODY: &[u8] = &[0x78, 0x01];
 
-/// The identity behind a request.
+/// The identity of the caller who made a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller {
     /// The account; 0 before `hello`.

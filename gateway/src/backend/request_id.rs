@@ -30,12 +30,13 @@ pub(crate) struct RequestId {
 }
 
 impl RequestId {
-    /// The number of the request that is being handled, or 0 if the gateway makes a request of its own.
+    /// The number of the client request that is being handled, or 0 for a request that the gateway makes on its own
+    /// behalf.
     pub(crate) fn current_number() -> u32 {
         CURRENT_NUMBER.try_with(|number| *number).unwrap_or(0)
     }
 
-    /// Calls `work` as part of this request.
+    /// Calls `work` inside `span`, with this request set as the current request.
     pub(crate) fn scope<T>(self, span: &Span, work: impl FnOnce() -> T) -> T {
         span.in_scope(|| CURRENT_NUMBER.sync_scope(self.number, work))
     }

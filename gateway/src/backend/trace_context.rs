@@ -15,7 +15,7 @@ mod enabled {
 
     const HEADER: &str = "traceparent";
 
-    /// The value that names the current span, or an empty string if that span is not traced.
+    /// Returns the `traceparent` header value for the current span, or an empty string if that span is not traced.
     pub(crate) fn current_traceparent() -> String {
         let mut headers: HashMap<String, String> = HashMap::new();
         TraceContextPropagator::new().inject_context(&Span::current().context(), &mut headers);

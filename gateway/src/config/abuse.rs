@@ -50,7 +50,7 @@ pub struct AbuseConfig {
     pub address_connects: Rate,
     /// Accounts registered from one address.
     pub address_registrations: Rate,
-    /// Wrong passwords and invite codes from one address.
+    /// Rate limit on wrong passwords and invite codes from one IP address.
     pub address_login_failures: Rate,
     /// Wrong passwords for one account from one address.
     pub address_account_login_failures: Rate,

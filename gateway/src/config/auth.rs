@@ -36,7 +36,7 @@ pub struct AuthConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Deletion {
-    /// The request that deletes the account chooses whether its messages are kept or erased.
+    /// Each request to delete an account chooses whether the account's messages are kept or erased.
     Asked,
     /// The deleted account's messages are kept, without the sender's name.
     Keep,

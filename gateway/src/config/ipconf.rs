@@ -17,7 +17,8 @@ pub struct IpConfConfig {
     pub websocket: String,
     /// The networks whose clients should prefer this gateway.
     pub networks: Vec<Network>,
-    /// This gateway's capacity, relative to that of the others. 0 keeps it out of the list.
+    /// This gateway's capacity, relative to that of the other gateways. With 0, it is left out of the gateway list that
+    /// clients receive.
     pub weight: u32,
 }
 

@@ -53,7 +53,7 @@ pub enum ConfigError {
         /// The parser's error.
         why: String,
     },
-    /// There is no such key.
+    /// The configuration sets a key that does not exist.
     #[error("unknown key {key:?} ({origin}){}", nearest.as_ref().map(|it| format!("; did you mean {it:?}?")).unwrap_or_default())]
     UnknownKey {
         /// The full name of the key, with its sections separated by dots.

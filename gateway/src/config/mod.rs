@@ -209,8 +209,8 @@ pub struct GatewayConfig {
     /// Addresses of the core nodes. The gateway receives deliveries from one core node at a time, and fails over to the
     /// next.
     pub cores: Vec<SocketAddr>,
-    /// Further core nodes, as `HOST:PORT`. The host is resolved at every connection, and must be in the node's
-    /// certificate.
+    /// Core nodes in addition to those in `cores`, as `HOST:PORT`. The host name is resolved for every connection, and
+    /// must appear in that node's certificate.
     pub core_hosts: Vec<String>,
 }
 
@@ -273,7 +273,7 @@ pub struct SequencerConfig {
     pub drop_within: Span,
     /// Time between scrubs, which verify all stored files in the background. `"0s"` turns automatic scrubs off.
     pub scrub_interval: Span,
-    /// Rate limit for a scrub, in uncompressed bytes.
+    /// Rate limit for a scrub (a check of all stored files), in uncompressed bytes per second.
     pub scrub_bytes_per_second: Size,
     /// Memory for caching state rows read from disk, across all shards.
     pub row_cache_bytes: Size,

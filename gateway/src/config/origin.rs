@@ -10,7 +10,7 @@ use std::str::FromStr;
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
-/// The entry that allows every origin.
+/// The `http_origins` entry that allows every origin.
 const WILDCARD: &str = "*";
 
 /// A scheme, host and port, such as `https://chat.example.org`, or `*` for every origin.

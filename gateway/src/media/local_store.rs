@@ -32,7 +32,7 @@ pub(crate) enum Address {
     Away,
     /// The node was removed, and this node is the heir of its files.
     Inherited,
-    /// The node was removed, and its files were given up.
+    /// The node was removed from the cluster, and no other node took over its media files.
     GivenUp,
 }
 

@@ -11,7 +11,7 @@ use logstore::id::MediaId;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// The locks of all uploads.
+/// The per-upload locks, by media id.
 #[derive(Clone, Default)]
 pub(crate) struct UploadLocks(Arc<Mutex<HashMap<MediaId, LockHandoverSignals>>>);
 

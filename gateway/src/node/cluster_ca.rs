@@ -173,7 +173,8 @@ impl NodeFiles {
     }
 }
 
-/// The parameters of a CA certificate. Its name is derived from its public key, so the key alone is enough to sign.
+/// The parameters of a CA certificate. The CA's name is derived from its public key, so signing a certificate needs
+/// only the CA's key.
 fn ca_params(key: &KeyPair) -> CertificateParams {
     let public = key.public_key_raw();
     let id: String = public[public.len() - 8..].iter().map(|byte| format!("{byte:02x}")).collect();

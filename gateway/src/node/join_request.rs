@@ -17,7 +17,8 @@ pub(super) const JOIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) struct JoinClient {
     pub(super) addresses: Vec<String>,
     pub(super) request: JoinRequest,
-    /// The key under which this node is a member already, if it asks for new replicas.
+    /// The join key with which this node is already registered in the cluster. Set only if the node is rejoining to get
+    /// new replicas.
     pub(super) former_key: Option<u128>,
     pub(super) tls: Option<PeerTls>,
     /// Receives the reason why the node is still waiting.

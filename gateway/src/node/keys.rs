@@ -61,7 +61,8 @@ fn read(config: &Config) -> Result<(KeyRing, UrlKey), StartError> {
         false => Some(open_key_file(&config.auth.retired_token_key_file, config.dev)?),
     };
     let ring = KeyRing::new(&token_key, retired.as_ref(), &admin_key)?;
-    // All nodes of a cluster share the token key, and therefore any key derived from it.
+    // Derive the URL signing key from the token key. All nodes of a cluster share the token key, so they all derive the
+    // same key.
     Ok((ring, UrlKey::derive_from_secret(token_key.secret())))
 }
 

@@ -73,7 +73,7 @@ impl Survivor {
         self.held.identity()
     }
 
-    /// Whether a recovery was begun and not finished. Only [`Survivor::recover`] is of use then.
+    /// Whether a recovery was started but not finished. If so, the only useful action is to call [`Survivor::recover`].
     pub fn is_interrupted(&self) -> bool {
         self.config.data_dir.join(RECOVERY_FILE).exists()
     }

@@ -21,7 +21,7 @@ pub enum InputError {
         /// The log index of the last entry of the range.
         upto: LogIndex,
     },
-    /// A conversation that sorts before the previous one.
+    /// A conversation was added out of order: it sorts before the previous conversation.
     #[error("conversation {conversation} was added after {last}, but conversations must be in ascending order")]
     Unsorted {
         /// The conversation that is out of order.
@@ -48,7 +48,7 @@ pub enum InputError {
         seq: SeqId,
         /// The number of messages before the rejected record, according to the record that precedes it.
         expected: Ordinal,
-        /// The number of messages before the rejected record, according to that record itself.
+        /// The number of messages that precede the rejected record, as implied by that record's own message count.
         found: Ordinal,
     },
     /// A record whose timestamp or log index is lower than that of the previous record.

@@ -127,7 +127,7 @@ pub enum Error {
         /// A description of the problem.
         what: String,
     },
-    /// A segment or manifest is not the one expected at its path.
+    /// A segment or manifest file is not the one that should be at its path.
     #[error("{path} is not the expected file: its {what} is {found}, expected {expected}; nothing was changed")]
     Misplaced {
         /// The file.
@@ -146,7 +146,7 @@ pub enum Error {
         conversation: ConversationId,
         /// The first record of the range.
         first: SeqId,
-        /// The last record of the range.
+        /// The seq_id of the last record in the range.
         last: SeqId,
         /// Why the segment cannot be read.
         left_out: String,

@@ -79,7 +79,7 @@ fn list_entry_names(dir: &Path, is_wanted: impl Fn(fs::FileType) -> bool) -> io:
     let mut names = Vec::new();
     for entry in entries {
         let entry = entry?;
-        // Skein never creates names that are not UTF-8.
+        // Skip file names that are not UTF-8, because Skein never creates them.
         if let (true, Ok(name)) = (is_wanted(entry.file_type()?), entry.file_name().into_string()) {
             names.push(name);
         }

@@ -115,7 +115,7 @@ impl CachedFile {
         files.iter().filter(|file| file.is_journal).try_for_each(|file| file.flush(&mut file.unsynced.lock()))
     }
 
-    /// Whether the injected bug turns this sync into a no-op.
+    /// Whether the bug that tests can inject turns this sync into a no-op.
     fn should_skip_sync(&self) -> bool {
         let number = self.syncs.fetch_add(1, Ordering::Relaxed);
         let is_of_blocks = || self.unsynced.lock().iter().all(|&(offset, _)| offset >= SKIPPED_SYNC_OFFSET_MIN);

@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 
 use super::volume;
 
-/// Read and write for the owner.
+/// Unix permissions for files: read and write for the owner only.
 pub const FILE_MODE: u32 = 0o600;
-/// Read, write and search for the owner.
+/// Unix permissions for directories: read, write and search for the owner only.
 pub const DIR_MODE: u32 = 0o700;
 /// The permission bits of the group and of everybody else.
 const GROUP_AND_OTHER_BITS: u32 = 0o077;

@@ -152,8 +152,8 @@ impl State {
         self.shards.values().map(|shard| shard.index.frame_bytes()).sum()
     }
 
-    /// Finds the next entries of one shard that are stored in `file`; the scanned range may contain none. Returns
-    /// `None` once all shards have been scanned.
+    /// Finds the next entries of one shard that are stored in `file`. The plan may be empty, if the part of the log
+    /// that was scanned has no such entries. Returns `None` once all shards have been scanned.
     fn next_read_plan(&mut self, file: u32) -> Option<CopyReadPlan> {
         let State { shards, files, copies: CopyForwardQueue { walk, .. }, .. } = self;
         if walk.file != file {

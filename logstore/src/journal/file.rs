@@ -121,7 +121,7 @@ pub(crate) fn quarantined_file_path(number: u32) -> String {
     format!("{DIRECTORY}/{number:010}.rotten")
 }
 
-/// The meaning of a file name in the journal directory.
+/// What kind of file a name in the journal directory denotes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FileName {
     File(u32),

@@ -24,7 +24,7 @@ use super::{EntryKind, ShardLog};
 /// A journal opened for inspection.
 pub struct JournalInspection {
     files: Vec<JournalFile>,
-    /// Files with blocks, oldest first.
+    /// The journal files that contain blocks, oldest first.
     used: Vec<OpenedFile>,
     aside: Vec<SetAside>,
     damaged: Vec<Error>,

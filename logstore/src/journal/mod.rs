@@ -304,7 +304,7 @@ impl Journal {
         reader::read(&self.shared, shard, range, bytes_max)
     }
 
-    /// Bytes of the shard's unpurged frames, that is, the journal space that the shard keeps in use.
+    /// The journal space that the shard keeps in use: the bytes of its frames that have not been purged.
     pub fn live_bytes(&self, shard: ShardId) -> u64 {
         self.shared.state.lock().shards.get(&shard).map_or(0, |shard| shard.index.frame_bytes())
     }

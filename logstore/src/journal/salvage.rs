@@ -133,7 +133,7 @@ impl Salvage {
         Ok(self.reject_foreign_files(used))
     }
 
-    /// Keeps only the files of this journal, and reports those of any other.
+    /// Keeps only the files that belong to this journal, and reports the files that carry another journal's id.
     fn reject_foreign_files(&mut self, used: Vec<OpenedFile>) -> Vec<OpenedFile> {
         let mut counts = BTreeMap::<u64, usize>::new();
         used.iter().for_each(|file| *counts.entry(file.ready.head.journal).or_default() += 1);

@@ -7,7 +7,7 @@ use crate::id::{LogId, LogIndex};
 /// The type of a journal entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntryKind {
-    /// An empty entry, which a new leader writes first.
+    /// An empty log entry, which a new Raft leader writes at the start of its term.
     Blank,
     /// A batch of commands.
     Normal,

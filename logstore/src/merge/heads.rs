@@ -1,8 +1,8 @@
 //! Builds the heads table (the newest record of each conversation) that a merged segment inherits from older segments.
 //!
 //! The merged segment inherits the newest such table among the merge's inputs. If no input has one, it inherits the
-//! table of the newest earlier segment that does, updated with the conversation lists of the segments in between. The
-//! inherited table and the inputs together cover every conversation up to the end of the merged segment.
+//! table of the newest earlier segment that has one, updated with the conversation lists of the segments in between.
+//! The inherited table and the inputs together cover every conversation up to the end of the merged segment.
 
 use super::k_way::{KWayMerge, SortedRowSource};
 use crate::Result;

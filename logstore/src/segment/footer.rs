@@ -37,7 +37,7 @@ const _: () =
 pub struct Counts {
     /// The number of records, including those whose body was removed.
     pub records: u64,
-    /// Records whose body was removed.
+    /// The number of records whose body was removed.
     pub removed: u64,
     /// Records that were trimmed entirely.
     pub trimmed: u64,

@@ -19,7 +19,7 @@ use crate::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
 /// The maximum number of items preallocated for a page. Longer pages grow as needed.
 const ITEMS_RESERVED_MAX: u64 = 64;
 
-/// The end of the requested range at which a page begins.
+/// Which end of the requested range a page starts from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PageEnd {
     /// Start at the first seq and read forwards.
@@ -71,7 +71,7 @@ impl PageRequest {
     }
 }
 
-/// Fills a page from successive segments.
+/// Collects one page of a conversation's history from successive segments.
 pub(crate) struct PageBuilder {
     records: Vec<SealedRecord>,
     bytes: usize,

@@ -38,7 +38,7 @@ pub(super) struct SegmentFile {
     pub(super) file: Arc<dyn DataFile>,
     pub(super) span: Span,
     pub(super) cache: Arc<BlockCache>,
-    /// The file's id in the cache.
+    /// The segment file's id in the block cache.
     pub(super) number: u64,
     pub(super) quarantine: Quarantine,
 }

@@ -12,9 +12,9 @@ use parking_lot::Mutex;
 
 use crate::{Error, Result};
 
-/// The maximum number of byte ranges that wait for a copy.
+/// The maximum number of unreadable byte ranges that may wait for a copy from another replica.
 const WANTED_RANGES_MAX: usize = 16;
-/// The maximum number of copies kept in memory. The oldest is dropped first.
+/// The maximum number of byte ranges copied from other replicas that are kept in memory. The oldest is dropped first.
 const COPIES_MAX: usize = 64;
 
 /// Records that a segment file is suspected of corruption, and holds copies of its unreadable parts.
@@ -25,7 +25,7 @@ pub struct Quarantine(Mutex<State>);
 struct State {
     reason: Option<String>,
     wanted: Vec<Range<u64>>,
-    /// Bytes from other replicas' files, with their offsets.
+    /// Copies of unreadable byte ranges, fetched from other replicas' files, with their offsets.
     copies: VecDeque<(u64, Bytes)>,
 }
 
@@ -40,7 +40,8 @@ impl Quarantine {
         self.0.lock().reason.clone()
     }
 
-    /// Removes and returns the byte ranges that could not be read and have no copy.
+    /// Removes and returns the byte ranges that could not be read, and for which no copy from another replica is
+    /// available yet.
     pub fn take_wanted_ranges(&self) -> Vec<Range<u64>> {
         std::mem::take(&mut self.0.lock().wanted)
     }

@@ -141,8 +141,8 @@ impl Segment {
         self.info.counts.heads.is_some()
     }
 
-    /// A conversation's newest record up to this segment. Returns `None` if the segment has no heads table or the
-    /// conversation has no record.
+    /// A conversation's newest record as of the end of this segment. Returns `None` if the segment has no table of
+    /// newest records (heads table), or if the conversation has no record.
     pub fn head(&self, conversation: ConversationId) -> Result<Option<HeadRow>> {
         self.heads.find(conversation, |fields| HeadRow::decode(conversation, fields))
     }

@@ -208,9 +208,9 @@ impl SegmentSet {
         Ok(self.head_before(conversation, seal)?.map(|head| head.segment))
     }
 
-    /// Returns the segments that hold a conversation's records, starting at seq_id `lowest`, newest first. No data
-    /// block is read. The newest heads table (which lists each conversation's newest record) narrows the search: only
-    /// segments newer than that table may be searched in vain.
+    /// Returns the segments that hold a conversation's records from seq_id `lowest` on, newest first. No data block is
+    /// read. The newest heads table (which lists each conversation's newest record) narrows the search. As a result,
+    /// only segments newer than that table may be searched without a match.
     pub fn holders(&self, conversation: ConversationId, lowest: SeqId) -> Result<Vec<ConversationSegment>> {
         self.collect_conversation_segments(self.head(conversation)?, |row| row.first > lowest)
     }

@@ -21,7 +21,7 @@ use crate::segment::format::TEMP_FILE_SUFFIX;
 use crate::segment::{BlockCache, Segment, SegmentInfo, shard_dir};
 
 impl SegmentSet {
-    /// Opens the file that has the segment's name now, and verifies all of it. `pace` is called as in
+    /// Opens the file that is currently at the segment's path, and verifies all of it. `pace` is called as in
     /// [`Segment::verify_paced`].
     pub fn verify_file(
         disk: &Arc<dyn Disk>,
@@ -65,8 +65,8 @@ impl Arriving {
         Arriving::begin_at(disk, info, format!("{}.repair{TEMP_FILE_SUFFIX}", info.path()))
     }
 
-    /// Durably gives the file its final name. A file that had this name is renamed out of the way. Call it only after
-    /// [`Arriving::finish`] has succeeded.
+    /// Durably gives the received segment file its final name. An existing file with that name is first renamed to a
+    /// temporary name. Call this only after [`Arriving::finish`] has succeeded.
     pub fn replace_listed_file(&self) -> Result<()> {
         let (path, dir) = (self.info().path(), shard_dir(self.info().span.shard));
         match self.disk.rename(&path, &quarantine_path(self.info())) {

@@ -28,8 +28,8 @@ pub struct Marks {
     pub archived: bool,
     /// Whether the conversation is shown as unread regardless of the read cursor. Cleared when that cursor moves.
     pub unread: bool,
-    /// Hides the conversation from the member's conversation list until it has this many messages in total. Only
-    /// messages that can count as unread are counted.
+    /// Hides the conversation from the member's conversation list until it has this many messages in total. The total
+    /// includes only the kinds of message that can be unread.
     pub hidden_below: Ordinal,
 }
 

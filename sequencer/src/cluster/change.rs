@@ -83,7 +83,7 @@ impl Removal {
     }
 }
 
-/// Returns the map after `change` is accepted.
+/// Validates the membership change `change`, and returns the cluster map that results from accepting it.
 pub(crate) fn decide(map: &ClusterMap, change: Change, health: &Health) -> Result<ClusterMap, ChangeRefused> {
     if let Change::Remove { node, media } | Change::Replace { node, media, .. } = change
         && let Some(removed) = map.removed.iter().find(|removed| removed.node == node)

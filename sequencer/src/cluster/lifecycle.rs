@@ -33,8 +33,9 @@ pub(crate) fn advance(map: &ClusterMap, is_down: impl Fn(NodeId) -> bool) -> Clu
     placement::replan(next)
 }
 
-/// The map after the node of `replica` has reported that it finished its part of the state `finished`: it has caught
-/// up, or is drained. A report about an earlier state or generation changes nothing.
+/// Returns the updated cluster map after the node of `replica` reports that it has completed the state `finished`. A
+/// joining node has then caught up, and a draining node is drained. A report about an earlier state, or from an earlier
+/// generation of the node's replicas, changes nothing.
 pub(crate) fn report(map: &ClusterMap, replica: ReplicaId, finished: NodeState) -> ClusterMap {
     let mut next = map.clone();
     if let Some(record) = next.node_mut(replica.node()).filter(|record| record.replica() == replica) {

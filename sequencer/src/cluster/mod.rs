@@ -48,10 +48,10 @@ pub use refusal::ChangeRefused;
 /// Maximum number of nodes. One more may join as the replacement of another.
 pub const NODES_MAX: usize = 9;
 
-/// The condition of the nodes at the time of a decision.
+/// The health of the cluster's nodes at the time when a membership change is decided.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Health {
-    /// The nodes that answer.
+    /// The nodes that are currently responding.
     pub(crate) answering: BTreeSet<NodeId>,
     /// The nodes whose disk is full.
     pub(crate) full: BTreeSet<NodeId>,

@@ -59,8 +59,8 @@ pub(super) fn leaver(map: &ClusterMap) -> Option<NodeId> {
     (may_leave || map.state_of(removal.node) == Some(NodeState::Retiring)).then_some(removal.node)
 }
 
-/// The node that should lead `shard`. A voter's share of the shards is divided among the others while it is drained,
-/// and no other shard changes its leader for that.
+/// The node that should lead `shard`. While a voter is drained, the shards that it would lead are divided among the
+/// other voters. The preferred leaders of all other shards stay the same.
 pub(crate) fn preferred_leader(map: &ClusterMap, shard: ShardId) -> Option<NodeId> {
     let mut voters: Vec<NodeId> = map.plan.voters_of(shard).iter().map(|voter| voter.node()).collect();
     voters.sort_unstable();

@@ -46,13 +46,13 @@ pub enum ChangeRefused {
         /// Those of them that do not answer.
         silent: Vec<NodeId>,
     },
-    /// The node's media files have no heir and are not given up.
+    /// The node's media files were neither assigned to another node (an heir) nor declared abandoned.
     #[error("node {0} has media files in its data directory: copy them to another node and name it, or give them up")]
     MediaUndecided(NodeId),
     /// A node was named as its own heir.
     #[error("node {0} cannot inherit its own media files")]
     OwnHeir(NodeId),
-    /// The replacement or heir is drained or being removed.
+    /// The replacement node, or the node that is to take over the media files (the heir), is drained or being removed.
     #[error("node {node} cannot take over, because it is {}", .state.name())]
     TargetOutOfService {
         /// The replacement or heir.
@@ -63,7 +63,7 @@ pub enum ChangeRefused {
     /// The replacement or heir has no disk space.
     #[error("node {0} cannot take over, because its disk is full")]
     TargetFull(NodeId),
-    /// The replacement or heir does not answer.
+    /// The replacement node, or the node that is to take over the media files (the heir), does not answer.
     #[error("node {0} cannot take over, because it does not answer")]
     TargetSilent(NodeId),
     /// The node is not being drained, removed or replaced.

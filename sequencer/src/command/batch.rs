@@ -216,7 +216,7 @@ pub(crate) fn check(payload: &[u8]) -> Result<ValidatedBatch<'_>, Malformed> {
 
 /// A validated payload. Yields its commands in order, each with its offset.
 pub(crate) struct ValidatedBatch<'a> {
-    /// The entry's timestamp, from the proposer's clock.
+    /// The entry's timestamp, from the clock of the node that proposed it.
     pub time: TimeMs,
     /// Number of commands not yet yielded.
     pub count: u32,

@@ -130,7 +130,7 @@ pub enum Command {
         session: u64,
         /// Hash of the secret presented.
         presented: [u8; 32],
-        /// Hash of the new secret.
+        /// Hash of the session's new refresh secret.
         next: [u8; 32],
         /// The session's new expiry time.
         expires: TimeMs,
@@ -216,12 +216,12 @@ pub enum Command {
         value: Option<String>,
     },
     /// Permanently removes the records of a conversation whose seq_id is less than `before`. Readers stop seeing them
-    /// at once, and compaction later removes them from files. The proposing node takes the fields `ordinal` and `time`
-    /// from stored records, where they cannot change.
+    /// at once, and compaction later removes them from files. The proposing node fills in the fields `ordinal` and
+    /// `time` from stored records, whose values never change.
     Trim {
         /// The conversation.
         conversation: ConversationId,
-        /// The first record to keep. The latest seq_id plus one removes all records.
+        /// The seq_id of the first record to keep. Passing the latest seq_id plus one removes all records.
         before: SeqId,
         /// The number of messages that count towards unread totals, up to and including the last record removed.
         ordinal: Ordinal,

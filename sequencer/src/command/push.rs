@@ -54,7 +54,7 @@ impl TokenChange {
 /// Selects one of a user's push tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenOf {
-    /// The token of the named device.
+    /// The push token of the device with this name.
     Device(String),
     /// A specific push token, unless it was registered again after the time `upto`.
     Gone {

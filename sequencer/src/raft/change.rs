@@ -24,7 +24,7 @@ use crate::raft::group::{Group, leader_id_for_term};
 use crate::raft::types::{RaftLogId, RaftMembership, log_index_from_raft};
 use crate::runtime;
 
-/// Timeout for committing one step. A healthy group needs two round trips and two syncs.
+/// Timeout for committing one step of a Raft membership change. A healthy group needs two round trips and two syncs.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The newest membership in a replica's log, which may not be committed yet.
@@ -45,12 +45,12 @@ pub(crate) struct MembershipView {
 }
 
 impl MembershipView {
-    /// Whether a change of voters is half done.
+    /// Whether this is a Raft joint configuration, that is, whether a change of voters is half done.
     pub(crate) fn is_joint(&self) -> bool {
         self.voter_sets.len() > 1
     }
 
-    /// The voters. In a joint configuration, the new ones.
+    /// The voters. In a joint configuration (during a change of voters), the new voters.
     pub(crate) fn voters(&self) -> BTreeSet<ReplicaId> {
         self.voter_sets.last().cloned().unwrap_or_default()
     }
@@ -141,7 +141,8 @@ impl Group {
         self.change_uniform(view, ChangeMembers::RemoveNodes(raft_ids(&learners))).await
     }
 
-    /// Commits the same membership again. No step that is based on an earlier view can succeed afterwards.
+    /// Commits the current Raft membership again, unchanged. Afterwards, any membership change that is based on an
+    /// earlier view of the membership fails.
     pub(crate) async fn repeat_membership(&self, view: &MembershipView) -> Result<(), ChangeFailed> {
         self.change_uniform(view, ChangeMembers::AddVoterIds(BTreeSet::new())).await
     }

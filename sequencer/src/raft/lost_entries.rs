@@ -143,7 +143,7 @@ async fn await_witnesses(
     }
 }
 
-/// Asks every other node once for its report, and returns those that arrive in time.
+/// Asks every other node once what this replica had acknowledged, and returns the reports that arrive in time.
 async fn query_peers(transport: &dyn Transport, us: Replica, founders: &[NodeId]) -> BTreeMap<NodeId, ReplicaReport> {
     let nodes: BTreeSet<NodeId> = founders.iter().copied().chain(transport.other_nodes()).collect();
     let ask = |node: NodeId| {

@@ -35,7 +35,8 @@ pub(crate) fn stored_replica_id(journal: &Journal, shard: ShardId, node: NodeId)
     stored_generation(&journal.shard_log(shard)).map(|generation| ReplicaId::new(node, generation))
 }
 
-/// Checks that the shard's log in the journal belongs to the replica `id`. An absent log belongs to generation 0.
+/// Checks that the shard's log in the journal belongs to the replica `id`. If the journal has no log for the shard,
+/// only an id with generation 0 (one of the cluster's initial replicas) is accepted.
 pub(super) fn check_is_stored(journal: &Journal, shard: ShardId, id: ReplicaId) -> Result<()> {
     let what = match stored_replica_id(journal, shard, id.node()) {
         Some(stored) if stored != id => format!("the journal holds replica {stored}, not replica {id}"),

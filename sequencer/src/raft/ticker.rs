@@ -60,7 +60,7 @@ const ELECTION_RANK_MAX: u64 = 2;
 /// starting elections at the same time.
 const ELECTION_JITTER_MS: u64 = 150;
 
-/// Drives heartbeats and elections for the groups it watches, until it is dropped.
+/// Drives heartbeats and elections for the Raft groups that are registered with it, until it is dropped.
 pub(crate) struct Ticker {
     shared: Arc<TickerState>,
     /// The ticker's thread. `None` in a simulation, where the ticker is a task.
@@ -241,9 +241,9 @@ fn tick_all(groups: &mut [TickedGroup], now: Instant, clock: &ClusterClock) -> D
 }
 
 impl TickedGroup {
-    /// The follower to transfer leadership to, if this leader should not lead or has been demoted. openraft lets a
-    /// demoted leader go on leading. The successor is the first up-to-date follower in this shard's ranking of nodes,
-    /// and has a correct clock if any of them has. If this node's own clock is off, the successor's must be correct.
+    /// Chooses the follower to transfer leadership to, if this leader should not lead or is no longer a voter (openraft
+    /// lets such a leader go on leading). The successor is the first up-to-date follower in this shard's ranking of
+    /// nodes. Followers with a correct clock are preferred. If this node's own clock is off, only they are eligible.
     fn choose_successor(&self, now: Instant, clock: &ClusterClock, should_not_lead: bool) -> Option<NodeId> {
         if now < self.retry_at || self.group.leading_term().is_none() {
             return None;

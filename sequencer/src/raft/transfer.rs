@@ -12,7 +12,8 @@ use smallvec::SmallVec;
 use crate::raft::group::{FollowerStatus, Group, LEASE};
 use crate::runtime;
 
-/// A candidate for leadership transfer must have responded within this time: two and a half heartbeats.
+/// A candidate for leadership transfer must have responded within this time, which is two and a half heartbeat
+/// intervals.
 const SUCCESSOR_SILENCE_MAX: Duration = Duration::from_millis(500);
 /// Maximum number of entries that a candidate for leadership transfer may lack, so that it catches up within half a
 /// second. This is slightly more than the entries in flight under load.
@@ -60,7 +61,7 @@ impl Group {
         voters.map(|id| ReplicaId(*id)).filter(is_heir).map(ReplicaId::node).collect()
     }
 
-    /// The voter on `node`, if there is one.
+    /// Returns the id of the voting replica on `node`, if there is one.
     pub(super) fn voter_on(&self, node: NodeId) -> Option<ReplicaId> {
         let membership = self.membership();
         membership.replica_on(node).filter(|id| membership.is_voter(*id))

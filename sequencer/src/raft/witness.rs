@@ -2,12 +2,13 @@
 //!
 //! Invariants:
 //!
-//! - The witnesses are the voters of the membership in the most up-to-date log that the starting replica has heard of,
-//!   its own included. In a joint configuration each voter set must give enough answers. Every change of voters is
-//!   stored by a majority of the old voters, so enough answers from an outdated set always reveal the next one.
-//! - Only the replica that the membership names is a witness. A node without that replica has forgotten what was
-//!   acknowledged to it. Its answer counts only while the voters are those that the cluster was founded with, because
-//!   all replicas of a new cluster are absent at first.
+//! - The witnesses are the voters according to the most up-to-date log that the starting replica has heard of, which
+//!   may be its own. In a joint configuration, each of the two voter sets must give enough answers. Every change of
+//!   voters is stored by a majority of the old voters, so enough answers from an outdated voter set always reveal the
+//!   next set.
+//! - A node is a witness only if it still has the replica that the Raft membership names. Otherwise it has forgotten
+//!   what was acknowledged to it. The answer of such a node counts only while the voters are still the cluster's
+//!   initial ones, because in a new cluster no node has a replica at first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -89,10 +90,11 @@ pub(super) struct WitnessAnswers<'a> {
 }
 
 impl WitnessAnswers<'_> {
-    /// Whether enough witnesses have answered.
+    /// Whether enough witnesses have answered. Witnesses are the voters whose reports a starting replica needs before
+    /// it can trust its own log.
     ///
-    /// A replica that has lost data needs an answer from every majority that it may have been part of. An intact
-    /// replica counts as its own witness.
+    /// A replica that has lost data needs an answer from at least one member of every majority that it may have been
+    /// part of. An intact replica counts as its own witness.
     pub(super) fn suffice(&self, has_lost_data: bool) -> bool {
         let (voter_sets, have_changed) = (self.newest_voter_sets(), self.have_voters_changed());
         let has_answered = |id: &&ReplicaId| match self.reports.get(&id.node()).map(|report| report.generation) {
@@ -111,12 +113,14 @@ impl WitnessAnswers<'_> {
         !voter_sets.is_empty() && voter_sets.iter().all(has_enough)
     }
 
-    /// Whether the voters are known to differ from the founders.
+    /// Whether the Raft voters are known to differ from the cluster's initial nodes (its founders).
     pub(super) fn have_voters_changed(&self) -> bool {
         self.newest_voter_sets() != [self.founding_voters()]
     }
 
-    /// The voters according to the most up-to-date log. If no log names any, a founder assumes a new group.
+    /// The voter sets according to the most up-to-date log that any replica reported. If no log names any voters, a
+    /// founder (one of the cluster's initial nodes) assumes that the Raft group is new and that the founders are its
+    /// voters.
     fn newest_voter_sets(&self) -> VoterSets {
         let informed = self.reports.values().chain([self.own]).filter(|report| !report.voter_sets.is_empty());
         match informed.max_by_key(|report| report.acks.own) {

@@ -114,8 +114,8 @@ pub(super) fn erasable_texts(edit: &mut GroupEdited) -> Vec<&mut String> {
     texts
 }
 
-/// Returns the users to whom the text of a group edit belongs, so that erasing any of them clears the text. They are
-/// the edit's sender and, for a nickname, also the user who has that nickname.
+/// Returns the users to whom the text of a group edit belongs. Erasing any of these users clears the text. They are the
+/// edit's sender and, for a nickname, also the user who has that nickname.
 fn group_edit_authors(mut edit: GroupEdited, sender: UserId) -> Vec<UserId> {
     if erasable_texts(&mut edit).is_empty() {
         return Vec::new();

@@ -1,7 +1,7 @@
 //! The location and retention of the audit log, which records administrative actions.
 //!
-//! The audit log is the system log of [`SYSTEM_USER`], an id that no account has. It is therefore replicated, sealed,
-//! backed up and trimmed like any conversation. It has no members.
+//! The audit log is the system log of [`SYSTEM_USER`], an id that no account has. It is therefore replicated, written
+//! to segment files, backed up and trimmed like any conversation. It has no members.
 
 use logstore::id::ConversationId;
 
@@ -20,7 +20,7 @@ impl AuditLog {
     /// Maximum length of an encoded entry.
     pub const ENTRY_BYTES_MAX: usize = 4096;
 
-    /// The conversation whose records are the entries.
+    /// The id of the conversation whose records are the audit log's entries.
     pub fn conversation() -> ConversationId {
         ConversationId::system(SYSTEM_USER)
     }

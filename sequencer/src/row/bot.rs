@@ -1,4 +1,4 @@
-//! Bots in an account's row: their owners and API keys.
+//! The bot data stored in an account's row: bots' owners and API keys.
 
 use logstore::id::{TimeMs, UserId};
 

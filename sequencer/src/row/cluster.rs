@@ -13,7 +13,7 @@ use logstore::id::{NodeId, ReplicaId, ShardId};
 
 use crate::codec::{Field, Fields, ListItem, Malformed, Sink, layout, layouts};
 
-/// The nodes of a cluster, and the plan for the replicas of its shards.
+/// The cluster map: the cluster's nodes, and the plan that says which replicas its shards should have.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterMap {
     /// Counts the writes of the map, from 1. A shard's report that it has reached the plan is not a write.
@@ -54,7 +54,7 @@ pub enum NodeState {
     Joining,
     /// The node is in service.
     Active,
-    /// The node is giving up its leaderships and clients.
+    /// The node is moving its shard leaderships and its clients to other nodes.
     Draining,
     /// The node has no leaderships and no clients. It still votes, unless it is being removed.
     Drained,
@@ -101,7 +101,7 @@ pub(crate) enum Successor {
     Nobody,
     /// The next node that joins.
     Awaited,
-    /// This node. If it is the replaced node itself, that node has joined again with a new disk.
+    /// The replacement is the given node. If that is the replaced node itself, it has joined again with a new disk.
     Node(NodeId),
 }
 
@@ -110,7 +110,7 @@ pub(crate) enum Successor {
 pub(crate) struct Plan {
     /// Counts the plans, from 1.
     pub(crate) number: u64,
-    /// The members of every shard. Those that are not voters are learners.
+    /// The replicas that every shard should have. Those that are not listed as voters are Raft learners.
     pub(crate) replicas: Vec<ReplicaId>,
     /// The voters of every data shard.
     pub(crate) voters: Vec<ReplicaId>,

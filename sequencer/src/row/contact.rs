@@ -8,7 +8,7 @@ pub struct RelationRow {
     pub peer: Peer,
 }
 
-/// What a user's home shard knows about whether the other user of a 1:1 conversation exists.
+/// What the shard that stores a user's account knows about whether the other user of a 1:1 conversation exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Peer {
     /// The shard that stores the peer's account has been asked whether that account exists, and has not responded yet.

@@ -45,7 +45,8 @@ pub struct Admission {
     pub history: HistoryId,
     /// The id assigned to the joining node.
     pub node: NodeId,
-    /// The generation of all replicas that the joining node creates.
+    /// The generation of all replicas that the joining node creates. It is part of their replica ids, and distinguishes
+    /// them from any replicas that the node has lost.
     pub generation: u32,
     /// The number of data shards.
     pub shards: u16,

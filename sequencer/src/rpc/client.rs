@@ -50,7 +50,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct RpcClient {
     pub(super) us: Arc<ClusterIdentity>,
     pub(super) ways: Connections,
-    /// Whether each peer avoided leadership when it last reported.
+    /// For each peer, whether its last status report said that it should not lead shards.
     pub(super) avoiding_leadership: Mutex<BTreeMap<NodeId, bool>>,
     /// The rate limit for sending segments to one peer, in bytes per second.
     segment_rate: Arc<AtomicU64>,
@@ -149,7 +149,8 @@ impl Transport for RpcClient {
         let (line, query) = (way.urgent.clone(), encode_ack_query(to.shard, by));
         async move {
             let report = match line.call(REPLICA_QUERY_PATH, query.clone()).await {
-                // A cluster that still has a node of an older release has only its founders' replicas.
+                // The peer runs an older release that lacks this call, so use the older query. In such a cluster no
+                // node has joined or rejoined, so every replica has generation 0.
                 Err(status) if status.code() == Code::Unimplemented => {
                     let founder = |acks| ReplicaReport { acks, generation: Some(0), ..ReplicaReport::default() };
                     line.call(ACK_QUERY_PATH, query).await.map(|answer| decode_ack_report(&answer).map(founder))

@@ -70,7 +70,8 @@ impl Connections {
         self.current.read()
     }
 
-    /// Keeps the connections to the peers that are unchanged, and replaces the rest.
+    /// Updates the connections after the peer list has changed. Keeps the connections to unchanged peers, and replaces
+    /// the rest.
     fn follow_directory(&self) {
         let mut current = self.current.write();
         current.revision = self.us.peers().revision();

@@ -50,7 +50,7 @@ pub struct Peering {
     pub cluster: HistoryId,
     /// This node.
     pub node: NodeId,
-    /// The nodes that the cluster had when this node entered it, including this node.
+    /// The nodes that the cluster had when this node joined it, including this node.
     pub nodes: Vec<ClusterNode>,
     /// The TLS settings between nodes. With `None`, nodes use plaintext and their claimed identities are trusted.
     pub tls: Option<PeerTls>,

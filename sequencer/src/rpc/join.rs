@@ -164,7 +164,8 @@ pub async fn request_node_id(
     Ok(Register { level, ..Register::decode(answer.get_ref()).map_err(|_| undecodable())? })
 }
 
-/// Calls the node at `address` before this node is a member of its cluster. `None` if that node does not offer the call.
+/// Calls the node at `address` before this node is a member of its cluster. Returns `None` if that node does not
+/// implement the call.
 pub(super) async fn call_as_stranger(
     address: &str,
     tls: Option<&PeerTls>,

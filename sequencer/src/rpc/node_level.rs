@@ -46,7 +46,7 @@ impl NodeLevel {
         NodeLevel(Arc::new(NodeLevelState { level: watch::Sender::new(level), store: Mutex::new(Box::new(store)) }))
     }
 
-    /// Creates a node level that starts at 1 and is not persisted.
+    /// Creates a holder for the node's format level that starts at level 1 and is not persisted.
     pub(crate) fn in_memory() -> NodeLevel {
         NodeLevel::new(Level::FIRST, |_| Ok(()))
     }

@@ -28,8 +28,8 @@ pub struct PeerList {
     pub nodes: Vec<ClusterNode>,
     /// The nodes that were removed. Their ids are never used again.
     pub removed: Vec<NodeId>,
-    /// The nodes whose address has changed since they entered the cluster. Any other node is reached at the address in
-    /// the caller's own cluster file, if that file lists it.
+    /// The nodes whose address has changed since they joined the cluster. For any other node, the address in the local
+    /// cluster file is used, if that file lists the node.
     pub moved: Vec<NodeId>,
 }
 
@@ -81,7 +81,7 @@ impl PeerDirectory {
         }))
     }
 
-    /// Starts with the founders of a cluster, and stores nothing.
+    /// Creates a peer directory that starts with the cluster's initial nodes (`founders`) and is not persisted.
     pub(crate) fn in_memory(founders: Vec<ClusterNode>) -> PeerDirectory {
         PeerDirectory::new(PeerList::new(0, founders, Vec::new()), Box::new(|_| Ok(())))
     }
@@ -139,7 +139,7 @@ impl PeerDirectory {
         futures::future::select(std::pin::pin!(listed), std::pin::pin!(refused)).await;
     }
 
-    /// Records that a peer has refused this node because it was removed.
+    /// Records that a peer has refused this node's call because this node was removed from the cluster.
     pub(super) fn note_refused_as_removed(&self) {
         self.0.is_refused_as_removed.send_replace(true);
     }

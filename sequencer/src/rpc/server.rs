@@ -357,7 +357,8 @@ impl PeerService {
         Ok(self.us.process_nonce())
     }
 
-    /// Adopts the caller's peer list if it is newer, and answers with this node's list and leadership veto.
+    /// Adopts the caller's peer list if it is newer. Responds with this node's peer list, and with whether this node
+    /// currently refuses to lead shards.
     async fn handle_status(self, bytes: Bytes) -> Result<Bytes, Status> {
         self.us.peers().adopt(decode_peer_list(&bytes).map_err(|wrong| malformed_status(&wrong))?).await;
         Ok(encode_node_status(&self.us.peers().current(), !self.replicas.leadership_vetoes().is_empty()))
@@ -414,7 +415,8 @@ impl PeerService {
         Ok(encode_replica_report(&self.report_on_replica(&bytes).await?))
     }
 
-    /// Like `handle_replica_query`, for a peer of a release before format level 5.
+    /// Like `handle_replica_query`, but for a peer that runs a release from before format level 5. The response holds
+    /// only the acknowledged positions.
     async fn handle_ack_query(self, bytes: Bytes) -> Result<Bytes, Status> {
         Ok(encode_ack_report(self.report_on_replica(&bytes).await?.acks))
     }

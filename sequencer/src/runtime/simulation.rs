@@ -44,7 +44,7 @@ struct SimulationState {
     timers: RefCell<BTreeMap<(Instant, u64), Waker>>,
     now: Cell<Instant>,
     chance: RefCell<SmallRng>,
-    /// The machine of the currently running task.
+    /// The simulated machine on which the current task runs.
     machine: Cell<Machine>,
     numbers: Cell<u64>,
 }

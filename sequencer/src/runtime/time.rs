@@ -21,7 +21,7 @@ pub struct Instant {
     since_start_ns: u64,
 }
 
-/// The origin of this process's instants.
+/// The reference time from which this process's `Instant` values are measured.
 fn process_start() -> tokio::time::Instant {
     static PROCESS_START: OnceLock<tokio::time::Instant> = OnceLock::new();
     *PROCESS_START.get_or_init(tokio::time::Instant::now)

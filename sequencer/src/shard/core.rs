@@ -159,7 +159,7 @@ impl ShardCore {
         LogIndex(self.applied.load(Ordering::Acquire))
     }
 
-    /// The applied format level.
+    /// The shard's format level, as of the last applied log entry.
     pub(crate) fn level(&self) -> Level {
         self.read().0.level()
     }
@@ -366,7 +366,8 @@ impl ShardCore {
     pub(crate) fn switch_to_compacted_segments(&self, sealed: Arc<SegmentSet>) {
         self.rows.publish(sealed.clone());
         let before = self.state.write().1.replace(sealed);
-        // This may delete files, so do it after releasing the state lock, which is needed to apply entries.
+        // Dropping the old segment set may delete files, so do it after releasing the state lock, which is needed to
+        // apply entries.
         drop(before);
     }
 

@@ -98,8 +98,8 @@ pub struct SequencerOptions {
 pub struct Record {
     /// The record's header: the metadata assigned when its command was applied.
     pub head: RecordHead,
-    /// The record's body. Empty if it was removed, as the [`BodyPlace`](logstore::BodyPlace) in the record header
-    /// indicates.
+    /// The record's body. Empty if the body was removed, in which case the [`BodyPlace`](logstore::BodyPlace) in the
+    /// record header says so.
     pub body: Bytes,
 }
 

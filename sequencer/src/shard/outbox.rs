@@ -2,8 +2,7 @@
 //!
 //! Invariants:
 //!
-//! - Effects (messages from one shard to another) are delivered in order. Each pair of shards has at most one delivery
-//!   command in flight.
+//! - Effects are delivered in order. Each pair of shards has at most one delivery command in flight.
 //! - An effect (a message to another shard) leaves the outbox only through a replicated acknowledgement that the target
 //!   shard has *applied* it.
 //! - After a crash at any point, a delivery or an acknowledgement may be repeated. That is harmless, because each

@@ -297,7 +297,8 @@ impl ShardState {
         }
         let row = self.conversations.get_mut(&conversation).expect("the conversation's import is in progress");
         let members = row.group.as_ref().map_or(0, |group| group.member_count);
-        // An empty conversation has no record to take its time from.
+        // An empty conversation has no record to take its last timestamp from, so use the timestamp in the import
+        // command.
         let last_time = if row.last_seq == SeqId(0) { end.last.2 } else { row.last_time };
         if (row.last_seq, row.last_ordinal, last_time) != end.last || members != end.members {
             return Err(Refusal::ImportMisfit);

@@ -125,7 +125,7 @@ pub struct ShardState {
     /// built from them. `u64::MAX` if nothing builds segments.
     kept_from: u64,
     below: Arc<dyn StateSource>,
-    /// Whether every row is in memory.
+    /// Whether every state row of the shard is in memory, so that none has to be read from disk.
     is_whole: bool,
     /// Rows of journal generations up to this number may have been evicted from memory. A generation is the run of log
     /// entries that is written to one segment file.
@@ -377,8 +377,8 @@ impl ShardState {
         self.dedup.find_held(&MessageKey { conversation, sender, id })
     }
 
-    /// The number of the last `Seal` command whose message ids [`ShardState::look_up_old`] covers. The caller puts this
-    /// value in a command's `checked_upto` field.
+    /// The number of the last `Seal` command whose segment [`ShardState::look_up_old`] searches for message ids. The
+    /// caller puts this value in a command's `checked_upto` field.
     pub fn checked_upto(&self) -> u64 {
         self.dedup.generation() - 1
     }

@@ -63,7 +63,7 @@ struct PinnedRow {
     asked: bool,
 }
 
-/// Keys to be loaded, on a thread that may block.
+/// A job that loads the state rows of some keys. It must run on a thread that may block.
 pub struct LoadJob {
     source: Arc<dyn StateSource>,
     keys: Vec<Key>,

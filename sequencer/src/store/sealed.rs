@@ -78,7 +78,7 @@ impl SealedRows {
         self.view.read().set.clone()
     }
 
-    /// The cache size for a store.
+    /// The cache size, in bytes, with which to open the shard's on-disk state store.
     pub fn store_memory_bytes(&self) -> usize {
         self.store_memory_bytes
     }

@@ -30,7 +30,7 @@ use hashbrown::hash_table::Entry;
 use super::row_cache::{CachedRow, Sweeper};
 use crate::table::{PrefetchTarget, Sharded, Weigh};
 
-/// Rows of one kind by key.
+/// An in-memory table of state rows of one kind, indexed by key.
 #[derive(Debug)]
 pub struct Table<K, V> {
     hasher: DefaultHashBuilder,
@@ -192,7 +192,8 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         rows.filter(move |(depth, (key, _))| newest(*depth, key)).map(|(_, (key, row))| (key, row))
     }
 
-    /// Whether [`Table::unsealed`] has the key.
+    /// Whether a layer of changed rows above the base layer has the key, that is, whether [`Table::unsealed`] includes
+    /// it.
     pub fn is_unsealed(&self, key: &K) -> bool {
         let hash = self.hasher.hash_one(key);
         let mut layers = std::iter::once(&self.current).chain(self.frozen.iter().map(Arc::as_ref));

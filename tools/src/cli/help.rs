@@ -18,7 +18,7 @@ const COMMAND_GROUPS: [(&str, &str); 5] = [
     ("Test", "replay bench torture"),
 ];
 
-/// The text below the options.
+/// The help text that is printed below the list of options.
 const FOOTER: &str = "\
 Examples:
   skein demo                          # start a node, replay a sample chat and verify it

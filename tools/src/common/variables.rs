@@ -23,7 +23,8 @@ pub fn without_unusable(command: Command) -> Command {
 }
 
 fn ignore_unusable_env_vars(command: Command, has_admin_key: bool) -> Command {
-    // Containers set SKEIN_DATA_DIR for the server, and `--data-dir` conflicts with `--admin-key`.
+    // Ignore SKEIN_DATA_DIR if an admin key is given. Containers set that variable for the server, and `--data-dir`
+    // conflicts with `--admin-key`.
     let is_overridden = |option: &Arg| has_admin_key && option.get_id() == "data_dir";
     // Kubernetes manifests and Compose files pass an unset variable as an empty string, so treat empty as unset.
     let is_empty = |option: &Arg| option.get_env().and_then(std::env::var_os).is_some_and(|value| value.is_empty());

@@ -147,8 +147,8 @@ pub(crate) struct PendingVerdicts {
     messages: usize,
     until: Instant,
     on_failure: OnFailure,
-    /// The reserved quota and the channel for the hook's verdicts. `None` if the sender already has too many messages
-    /// waiting.
+    /// This request's share of the sender's quota of waiting messages, and the channel for the hook's verdicts. `None`
+    /// if the sender already has too many messages waiting.
     waiting: Option<(QuotaShare, oneshot::Receiver<Vec<Verdict>>)>,
 }
 

@@ -34,7 +34,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 /// The HTTP version to use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Http {
-    /// Whatever the server prefers.
+    /// Use whichever HTTP version the server prefers.
     Any,
     /// HTTP/2 only.
     Two,

@@ -64,7 +64,7 @@ pub struct FcmOptions {
     pub ca_file: PathBuf,
     /// The service account file, as downloaded from Google (JSON).
     pub account_file: PathBuf,
-    /// The URL for obtaining access tokens. If empty, the one in the account file.
+    /// The URL for obtaining access tokens. If empty, the URL in the service account file is used.
     pub token_endpoint: String,
     /// The app's notification channel on Android. If empty, its default channel.
     pub channel: String,
@@ -137,7 +137,7 @@ impl Default for HttpOptions {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LoginOptions {
-    /// The URL. Empty if no login is needed.
+    /// The URL of the login request. Empty if no login is needed.
     pub url: String,
     /// Request headers, each as `name: value`.
     pub headers: Vec<String>,

@@ -88,7 +88,7 @@ impl CacheState {
     fn store_login_result(&mut self, now: TimeMs, outcome: Result<GrantedToken, Pushed>) -> Result<Secret, Pushed> {
         match outcome {
             Ok(GrantedToken { token, lasts }) => {
-                // A short-lived token is renewed after half its lifetime.
+                // Renew the token no earlier than halfway through its lifetime, even if it is short-lived.
                 let good = lasts.saturating_sub(RENEWAL_MARGIN).max(lasts / 2);
                 let until = TimeMs(now.0.saturating_add(u64::try_from(good.as_millis()).unwrap_or(u64::MAX)));
                 *self =

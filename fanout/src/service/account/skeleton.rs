@@ -33,7 +33,7 @@ pub enum NameMatch {
     Exact,
     /// Equal once normalized and lowercased.
     Lowercased,
-    /// Equal after full Unicode case folding, as by [`fold_name`].
+    /// The names are equal after full Unicode case folding, as done by [`fold_name`].
     Folded,
 }
 

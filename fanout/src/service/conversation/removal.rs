@@ -114,8 +114,8 @@ impl Removals {
     fn check_sender_may_recall(&self, record: &Record, user: UserId, now: TimeMs) -> Result<(), RequestError> {
         let within = self.core.limits.recall_seconds;
         let until = record.head.time.0.saturating_add(within.saturating_mul(1000));
-        // The deadline does not apply to a message that is already removed, so a late retry of a successful recall
-        // still succeeds.
+        // The recall deadline does not apply to a message that is already removed, so a late retry of a successful
+        // recall still succeeds.
         let is_late = within > 0 && now.0 > until && record.head.body != BodyPlace::Removed;
         match () {
             () if record.head.sender != user => {
@@ -129,7 +129,7 @@ impl Removals {
         }
     }
 
-    /// Recalls any message on behalf of its sender.
+    /// Lets an operator recall any message on behalf of its sender.
     pub async fn recall_as_operator(
         &self,
         conversation: ConversationId,

@@ -223,7 +223,8 @@ impl ShardSweep<'_> {
             if allowed == 0 {
                 return Ok(());
             }
-            // A range of n seq_ids contains at most n messages.
+            // Trim at most `allowed` seq_ids. That respects the limit on messages, because a range of n seq_ids
+            // contains at most n messages.
             before = SeqId(begin.0 + allowed).min(wanted);
             last = last_trimmed_ordinal_and_time(self.shard, conversation, before).await?;
         }

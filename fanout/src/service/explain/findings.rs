@@ -42,7 +42,7 @@ impl MessageState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Finding {
-    /// A name for programs.
+    /// A machine-readable name for the finding.
     pub code: &'static str,
     /// A sentence for the operator.
     pub text: String,
@@ -64,7 +64,7 @@ pub struct Recipient {
     pub is_read: bool,
     /// Whether a notification of this message or a later one was handed to a push provider.
     pub is_pushed: bool,
-    /// The reasons for whatever did not happen.
+    /// The reasons why the user cannot see the message, has not received it, or was not notified.
     pub findings: Vec<Finding>,
 }
 
@@ -92,7 +92,7 @@ impl MessageFacts {
     }
 }
 
-/// The facts about one user.
+/// The facts about one user that are needed to explain a message's delivery.
 #[derive(Clone, Debug)]
 pub(super) struct UserFacts {
     pub user: UserId,

@@ -26,7 +26,7 @@ use crate::{Code, Extras, RequestError};
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum ExplainedUsers {
-    /// One user, who need not be a member.
+    /// Explain the message for one user, who need not be a member of the conversation.
     One(UserId),
     /// Up to `limit` current and former members whose ids are above `after`.
     Members {
@@ -195,7 +195,8 @@ async fn message_facts(
     })
 }
 
-/// The segment file that holds the records of a log entry, if the entry is sealed.
+/// The segment file that holds the records of a log entry, or `None` if the entry has not been written to a segment
+/// yet.
 fn segment_holding(shard: &Shard, index: LogIndex) -> Option<String> {
     let sealed = shard.read(|_, records| Arc::clone(records.sealed()));
     sealed.segments().iter().find(|segment| segment.span().upto >= index).map(|segment| segment.path().to_owned())

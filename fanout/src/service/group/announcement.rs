@@ -14,7 +14,7 @@ pub struct ConfirmedPage {
     pub seq: SeqId,
     /// Current number of members.
     pub member_count: u32,
-    /// Number of members who have confirmed it.
+    /// Number of members who have confirmed reading the announcement.
     pub confirmed: u32,
     /// The matching members, in user id order.
     pub users: Vec<UserId>,

@@ -7,7 +7,7 @@ use super::{Groups, check_request_id};
 use crate::service::message::check_destination_conversation;
 use crate::{Code, RequestError};
 
-/// The longest lifetime: a leap year.
+/// The longest lifetime that disappearing messages can be given: 366 days.
 pub(in crate::service) const LIFETIME_SECONDS_MAX: usize = 366 * 24 * 3600;
 /// The shortest lifetime. With less, a message could expire before it is delivered.
 const LIFETIME_MS_MIN: u64 = 1000;

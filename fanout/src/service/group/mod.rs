@@ -155,7 +155,7 @@ impl Groups {
         self.change(change).await.map(|(seq, ..)| seq)
     }
 
-    /// Lists a page of the current members, optionally of one role. Only for members.
+    /// Lists a page of the group's current members, optionally only those with one role. Only a member may list them.
     pub async fn members(
         &self,
         reader: UserId,

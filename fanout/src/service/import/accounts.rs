@@ -148,7 +148,7 @@ pub(super) async fn find_existing_account(core: &Core, name: &str, holders: &[Us
 
 fn propose(shard: &Shard, commands: Vec<Command>) -> oneshot::Receiver<ProposalResult> {
     let (done, reply) = oneshot::channel();
-    // The caller may be gone.
+    // Ignore a failed send, because the caller may have stopped waiting for the result.
     let reply_to = move |results| drop(done.send(results));
     shard.propose(Proposal { commands, pipeline: Vec::new(), reply: Box::new(reply_to) });
     reply

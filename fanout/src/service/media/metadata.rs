@@ -37,7 +37,7 @@ fn check_size(about: &MediaAbout, bytes_max: u64) -> Result<(), RequestError> {
         let why = format!("the file is too large: {} bytes, and the limit is {bytes_max}", about.size);
         return Err(RequestError::new(Code::TooLong, why));
     }
-    // An omitted size arrives as 0.
+    // An omitted size arrives as 0, so accept 0 only if the hash is that of an empty file.
     if about.size == 0 && digest(&SHA256, b"").as_ref() != about.hash {
         return Err(bad_field("size: is 0 or missing, but sha256 is not the hash of an empty file".into()));
     }

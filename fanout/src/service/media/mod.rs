@@ -185,7 +185,8 @@ impl Media {
                 return Ok(true);
             }
         }
-        // A message can be read before its send has been recorded in the media's row.
+        // Also check the messages that are still listed as being sent, because a message can be read before its send
+        // has been recorded in the media's row.
         for (message, _) in row.sending.iter().filter(|(message, _)| is_asked(message.conversation)) {
             if let Some(seq) = self.core.shard_of(message.conversation).place_of(*message).await?
                 && self.can_read_message_with_media(user, message.conversation, seq, media).await?

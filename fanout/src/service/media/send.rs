@@ -164,8 +164,8 @@ impl Media {
 
     async fn release_reference(self: &Arc<Self>, media: MediaId, message: MessageName, seq: SeqId) {
         let messages = vec![(message.conversation, seq)];
-        // Record the send's outcome in the media row first, because a message can be recalled before that has been
-        // done.
+        // Record the send's outcome in the media row first, because the message may have been recalled before that
+        // outcome was recorded.
         let settled = self.execute_media_command(MediaStep::Settle { media, message, seq }).await;
         let released = MediaStep::Release { media, messages, idle_before: TimeMs(u64::MAX) };
         match settled.and(self.execute_media_command(released).await) {

@@ -202,7 +202,7 @@ impl Messages {
         as_message(shard.history(conversation, seq, seq, 1, usize::MAX).await?.pop().ok_or_else(no_such)?)
     }
 
-    /// The deadline for editing a message, in log time. 0 means none.
+    /// The deadline for editing a message, by the timestamps of the shard's log. 0 means no deadline.
     fn edit_deadline(&self, user: UserId, message: &Record) -> Result<TimeMs, RequestError> {
         if message.head.sender != user {
             return Err(RequestError::new(Code::NotAllowed, "only the sender can edit a message"));

@@ -95,7 +95,7 @@ impl Messages {
         self.sender.send(sender, origin, messages, done);
     }
 
-    /// A page of history, clipped to what the reader may see.
+    /// Returns a page of history, limited to the records that the reader may see.
     pub async fn history(&self, reader: UserId, query: HistoryQuery) -> Result<HistoryPage, RequestError> {
         history(&self.core, reader, query).await
     }

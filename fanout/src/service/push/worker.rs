@@ -292,7 +292,8 @@ impl PushContext {
             return Ok(PushResult::Left(SkipReason::Old.name()));
         }
         let tokens = self.decider.services.devices.list(user).await?;
-        // If all of the user's devices are paused, skip the other checks, since thousands of pushes may be waiting.
+        // If delivery to all of the user's devices is paused after failures, skip the other checks, since thousands of
+        // pushes may be waiting.
         if let Some(until) = self.all_paused_until(&tokens, now) {
             let at = backoff::next_retry_time(0, Duration::from_millis(until.0 - now.0), now, rand::random());
             return Ok(PushResult::Again(call.clone(), at));
@@ -400,7 +401,7 @@ impl PushContext {
         }
     }
 
-    /// Drops a device's token, unless it has been registered again in the meantime.
+    /// Removes a device's push token, unless the token has been registered again in the meantime.
     async fn drop_token(&self, notice: &Notification, since: TimeMs) {
         let token = Token { provider: notice.target.provider.clone(), token: notice.target.token.clone() };
         let which = TokenOf::Gone { token, upto: since };

@@ -25,7 +25,7 @@ pub fn fields_of(operation: Operation) -> Vec<FieldLine> {
 }
 
 fn describe_fields(of: &MessageDescriptor, prefix: &str, within: &mut Vec<String>, lines: &mut Vec<FieldLine>) {
-    // A recursive message is listed only once.
+    // Stop if this message type is nested in itself, so that a recursive type is listed only once.
     if within.iter().any(|name| name == of.name()) {
         return;
     }

@@ -33,7 +33,7 @@ pub enum Error {
     /// The address is that of an HTTP server, such as a node's HTTP port.
     #[error("the server answered in HTTP, so this is its HTTP port and not its client port")]
     SpeaksHttp,
-    /// The connection ended; whether the request was carried out is unknown.
+    /// The connection ended before a response arrived, so it is unknown whether the server carried out the request.
     #[error("the connection ended: {reason}")]
     Closed {
         /// Why the connection ended, if known.

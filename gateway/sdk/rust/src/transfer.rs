@@ -59,7 +59,7 @@ impl Transfers {
     }
 
     fn with_extra_roots(more: Option<RootCertStore>) -> Result<Transfers, String> {
-        // Plain HTTP still works without root certificates.
+        // Continue even if the system's root certificates cannot be loaded, because plain HTTP works without them.
         let mut roots = tls::system_roots().unwrap_or_else(|_| RootCertStore::empty());
         if let Some(more) = more {
             roots.extend(more.roots);

@@ -81,7 +81,7 @@ impl GatewayDirectory {
         }
     }
 
-    /// The current listing of this process's gateway, as a message.
+    /// The current listing (addresses and load) of this process's gateway, as a protobuf message.
     pub(crate) fn own_listing(&self) -> Option<proto::Listing> {
         Some(self.own.get()?(None)?.encode(Duration::ZERO))
     }

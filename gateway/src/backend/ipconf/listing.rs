@@ -7,7 +7,7 @@ use fanout::tail::GatewayId;
 use crate::backend::link::proto;
 use crate::config::{IpConfConfig, Network};
 
-/// One report of a gateway.
+/// A gateway's report about itself, from which the list of gateways for clients is built.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Listing {
     pub(crate) id: GatewayId,

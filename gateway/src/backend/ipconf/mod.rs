@@ -38,7 +38,7 @@ pub(crate) use peers::{LISTINGS_REQUEST, fetch_listings_from_peers, listings_for
 pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for one exchange of listings.
 pub(crate) const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The age at which a listing expires.
+/// The age at which a listing (a gateway's report of its addresses and load) expires.
 const LISTING_LIFETIME: Duration = Duration::from_millis(4500);
 
 // A listing passes through two core nodes on its way to another gateway. It waits for up to one interval in each of

@@ -37,7 +37,7 @@ pub(crate) async fn fetch_listings_from_peers(core: Weak<LocalCore>) {
 }
 
 async fn fetch_listings(core: Arc<LocalCore>, node: NodeId) {
-    // Counting ages from the start of the request keeps a delayed reply from prolonging a listing.
+    // Count the listings' ages from the start of the request, so that a delayed reply does not extend their lifetime.
     let began = Instant::now();
     let reply = core.sequencer().ask_node(node, Bytes::from_static(&LISTINGS_REQUEST)).await;
     match reply.and_then(|reply| proto::Listings::decode(reply).map_err(|error| error.to_string())) {

@@ -8,11 +8,11 @@
 
 use std::cmp::Reverse;
 
-/// The target load is this multiple of the mean load. A lower value evens out the load sooner, and a higher one
-/// tolerates older reports.
+/// A gateway's target load is this multiple of the mean load. A lower value evens out the load sooner, and a higher one
+/// tolerates older load reports.
 const TARGET_LOAD_FACTOR: f64 = 1.25;
-/// Random choice alone makes loads differ by about the square root of the mean. The target load is raised by this
-/// multiple of that, so that the ranking does not amplify such differences.
+/// Random choice alone makes gateways' loads differ by about the square root of the mean load. The target load is
+/// raised by that square root times this factor, so that the ranking does not amplify such differences.
 const NOISE_MARGIN_FACTOR: f64 = 10.0;
 /// The target load is also raised by the mean growth in this many seconds. While many clients connect at once, reports
 /// differ mostly by their age, and this makes the ranking share the clients almost evenly.

@@ -1,7 +1,7 @@
 //! A seeded simulation of 100,000 clients that choose among 10 gateways by [`rank`], from stale load reports.
 //!
-//! Time advances in seconds. Each gateway's report is 2 to 5 seconds old, so it is staler than a listing can be. Every
-//! second, a share of the clients disconnects and asks again.
+//! Time advances in seconds. Each gateway's load report is 2 to 5 seconds old, which is staler than reports get in a
+//! real cluster. Every second, a share of the clients disconnects and asks for a gateway again.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -47,7 +47,7 @@ impl Simulation {
         simulation
     }
 
-    /// Runs one second, in which `arriving` clients connect besides those that reconnect.
+    /// Simulates one second, in which `arriving` new clients connect in addition to the clients that reconnect.
     fn step(&mut self, arriving: u64) {
         let reconnecting = self.end_some_connections();
         let (gateways, far) = self.stale_reports();
@@ -64,7 +64,7 @@ impl Simulation {
     fn end_some_connections(&mut self) -> u64 {
         let mut total = 0;
         for connections in self.current.iter_mut().flatten() {
-            // Between none and twice the expected number.
+            // End a random number of connections, between zero and twice the expected number.
             let ended = (*connections as f64 / CONNECTION_SECONDS * 2.0 * self.random.random::<f64>()).round() as u64;
             *connections -= ended;
             total += ended;
@@ -147,7 +147,7 @@ fn the_load_stays_even_if_most_clients_prefer_one_zone() {
     simulation.run(300).assert_even_and_steady("with 70 % of the clients near 3 gateways");
 }
 
-/// Shows that the simulation detects what the ranking is meant to prevent.
+/// Checks that the simulation detects oscillating load, which the ranking is meant to prevent.
 #[test]
 fn always_choosing_the_least_loaded_gateway_oscillates() {
     let mut simulation = Simulation::start(3, least_loaded, 0.0, 100);

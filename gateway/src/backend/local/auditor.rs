@@ -99,7 +99,8 @@ impl<'a> AuditedAction<'a> {
 
 impl Drop for AuditedAction<'_> {
     fn drop(&mut self) {
-        // A request is also dropped when the runtime shuts down, and then no task can store its entry.
+        // Check that a runtime exists. A request is also dropped when the runtime shuts down, and no task can store its
+        // audit entry then.
         if let Some(details) = self.details.take().filter(|_| tokio::runtime::Handle::try_current().is_ok()) {
             drop(self.record(details, "unknown"));
         }

@@ -86,7 +86,7 @@ struct PublishedStatus {
     node: u64,
     connections: u64,
     messages_per_second: u64,
-    /// Publication time, by the cluster's clock.
+    /// When this status was published, by the cluster's clock.
     told_ms: u64,
 }
 

@@ -208,15 +208,16 @@ impl<G: GatewayHandle> RemoteCore<G> {
                 Err(Unanswered::Lost) if operation.about().effect != Effect::Once => {}
                 Err(unanswered) => return Err(unanswered.into()),
             }
-            // After a short delay, the gateway will have failed over to the next core or be retrying the same one.
+            // Wait briefly before retrying. By then the gateway will have failed over to the next core node, or will be
+            // reconnecting to the current one.
             tokio::time::sleep(RECONNECT_DELAY / 10).await;
         }
         Err(Unanswered::Unsent.into())
     }
 }
 
-/// Returns the handshake of the first core that accepts gateways, or the last error. A drained core still names the
-/// others.
+/// Returns the handshake of the first core node that accepts gateways, or the last error. A drained core node does not
+/// accept gateways, but its handshake still supplies the addresses of the other core nodes.
 async fn first_handshake(known: &mut KnownCores, tls: Option<&PeerTls>) -> Result<Handshake, String> {
     let mut why = "no core node is configured".to_string();
     for core in known.candidates(None) {

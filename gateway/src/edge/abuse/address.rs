@@ -18,9 +18,9 @@ use super::table::Expiring;
 use super::traffic::TrafficBuckets;
 use crate::config::Rate;
 
-/// Each time this many more users are signed in from one IP address, its limits grow by their base amount. An address
-/// with so many users is a carrier's NAT or a public load balancer, so its limits must grow with the number of people
-/// behind it.
+/// An IP address's limits grow by their base amount for each group of this many users who are signed in from it. An
+/// address with so many users is a carrier's NAT or a public load balancer, so its limits must grow with the number of
+/// people behind it.
 const USERS_PER_IP_LIMIT_INCREMENT: usize = 250;
 /// Maximum number of large frames that one IP address may be sending concurrently on connections that have not
 /// completed the `hello` handshake.

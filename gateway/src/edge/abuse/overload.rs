@@ -25,8 +25,8 @@ const SAMPLE_WINDOW: Duration = Duration::from_millis(500);
 /// Minimum number of sampled messages for a sampling interval to count as overloaded. With fewer messages, any slowness
 /// has a cause other than load.
 const OVERLOAD_SAMPLE_MESSAGES_MIN: usize = 64;
-/// How long shedding continues after overload was last detected, if the load persists. Shedding makes sends fast again,
-/// so it must not stop as soon as latency recovers.
+/// How long load shedding continues after overload was last detected, if the load persists. Shedding itself makes sends
+/// fast again, so it must not stop as soon as latency recovers.
 const SHEDDING_DURATION: Duration = Duration::from_secs(5);
 /// During load shedding, a finished read keeps its concurrency permit for its own duration multiplied by this factor.
 /// That leaves 80 % of the time for sends.

@@ -48,8 +48,8 @@ impl<K: Eq + Hash, V: Expiring> LimiterTable<K, V> {
 }
 
 impl<K, V: Expiring> TableContents<K, V> {
-    /// Drops expired entries. If more unused entries remain than half of the table's capacity, also drops an arbitrary
-    /// choice of them. Entries in use are always kept.
+    /// Drops expired entries. If the remaining unused entries exceed half of the table's capacity, also drops an
+    /// arbitrary selection of them. Entries in use are always kept.
     fn sweep(&mut self, now: Instant) {
         let mut room = 0..ENTRIES_MAX / 2;
         self.map.retain(|_, entry| Arc::strong_count(entry) > 1 || (!entry.has_expired(now) && room.next().is_some()));

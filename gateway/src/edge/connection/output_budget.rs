@@ -44,7 +44,7 @@ impl OutputBudget {
     pub(super) fn count(&self, counted: &mut usize, queued: usize) {
         let whole = queued - queued % ACCOUNTING_UNIT_BYTES;
         if whole != *counted {
-            // Wrapping arithmetic handles a decrease.
+            // The difference is negative if the queue shrank. Wrapping arithmetic turns that into a subtraction.
             self.bytes.fetch_add(whole.wrapping_sub(*counted), Ordering::Relaxed);
             *counted = whole;
         }

@@ -106,7 +106,7 @@ impl ReadBuffers {
     fn grow_after_full_read(&mut self) {
         if self.size < BUFFER_BYTES_MAX {
             self.size = (self.size * 4).min(BUFFER_BYTES_MAX);
-            // Drop the spare buffers. They are too small now, and would take the place of larger ones.
+            // Drop the spare buffers. They are too small now, and keeping them would leave no room for larger ones.
             self.resting.clear();
         }
     }

@@ -43,7 +43,7 @@ const BATCH_BYTES_MAX: usize = 64 << 10;
 
 /// A send request whose messages can be decoded again for a resend.
 pub(super) trait Request {
-    /// The messages that were to be forwarded, in order.
+    /// Returns the request's messages that were to be forwarded to the shards, in order.
     fn messages(&self) -> Vec<Outgoing>;
 }
 

@@ -37,7 +37,8 @@ use crate::edge::session::{Gateway, count_admin_refusal};
 use crate::wire::frame::{self, Frame, Header};
 use crate::wire::operation::{Operation, Who};
 
-/// Time and byte limits on reading from a closing socket. Reading prevents a TCP reset from overtaking the last frames.
+/// How long a closing socket is still read; `LINGER_BYTES_MAX` limits the bytes. Reading prevents a TCP reset from
+/// overtaking the last frames.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 const LINGER_BYTES_MAX: usize = 1 << 20;
 /// How long reading pauses after a refused password guess, so that a client that ignores the retry delay costs little.

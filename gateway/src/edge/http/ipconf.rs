@@ -1,6 +1,6 @@
 //! `GET /v1/ipconf`: the gateways that a client may connect to, best first.
 //!
-//! Invariant: a request is answered from memory and needs no token, so the answer reveals no load figures.
+//! Invariants: a request is answered from memory. It needs no token, so the response must not reveal any load figures.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;

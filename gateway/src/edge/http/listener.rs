@@ -71,7 +71,7 @@ fn connection_to_evict(open: &[Deadline]) -> Option<usize> {
     (0..open.len()).min_by_key(|place| (Reverse(counts[&network_of(open[*place].peer())]), open[*place].expires_at()))
 }
 
-/// A connection's place among the open connections of its listener. Dropping it frees the place.
+/// A connection's slot, which counts toward its listener's limit on open connections. Dropping it frees the slot.
 pub(super) struct ConnectionSlot {
     deadline: Deadline,
     open: OpenConnections,

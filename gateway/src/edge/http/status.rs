@@ -84,7 +84,7 @@ pub(crate) struct Status {
 pub(crate) struct MemoryStatus {
     /// The memory budget: the `process.memory` setting, or its default.
     pub budget_bytes: u64,
-    /// Where the budget comes from.
+    /// The source from which the memory budget was determined.
     pub budget_source: &'static str,
     /// The resident set size of the process, if the system reports it.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -69,7 +69,7 @@ pub struct Gateway {
     pub(super) admission_throttle: Throttle,
     pub(super) waking: Arc<WakeQueue>,
     pub(crate) stopping: CancellationToken,
-    /// Whether the node is drained, so that users must connect to another.
+    /// Whether an operator has drained this node, so that users must connect to another node.
     is_drained: AtomicBool,
     pub(super) runtime: Handle,
     pub(super) me: Weak<Gateway>,

@@ -4,7 +4,8 @@ use super::gateway::Gateway;
 use crate::backend::ipconf::Health;
 
 impl Gateway {
-    /// Whether this gateway should get new clients. `can_store` tells whether its core can store messages.
+    /// Returns the gateway's health, which determines whether it should get new clients. `can_store` tells whether its
+    /// core node can store messages.
     pub(crate) fn listing_health(&self, can_store: bool) -> Health {
         let is_full = self.connections() as u64 >= self.limits().connections;
         if self.is_stopping() || self.is_drained() {

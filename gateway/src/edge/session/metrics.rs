@@ -12,7 +12,7 @@ use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
 use crate::wire::operation::Operation;
 
-/// A message counts as available if it is durable within this time.
+/// For the availability metric, a message counts as a success if it is durable within this time.
 const AVAILABILITY_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Cached handles of the gateway's metrics, so that updating a counter is a single addition.

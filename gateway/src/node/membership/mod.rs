@@ -41,13 +41,13 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// What a cluster node needs in order to open its shards.
 pub(super) struct Member {
     pub(super) file: ClusterFile,
-    /// The generation of the replicas to create, if this process has just been admitted. It is never read from a file,
-    /// because a replica id must name only one log.
+    /// The generation (part of the replica id) of the replicas to create, if this process has just been admitted to the
+    /// cluster. It is never read from a file, because a replica id must never be reused for a second log.
     pub(super) joined: Option<u32>,
 }
 
 impl Member {
-    /// A node that already has its replicas, or is a founder of its cluster.
+    /// Creates the `Member` for a node that already has its replicas, or that is one of its cluster's initial nodes.
     pub(super) fn of(file: ClusterFile) -> Member {
         Member { file, joined: None }
     }
@@ -56,7 +56,8 @@ impl Member {
     pub(super) fn admitted(dir: &Path, admission: &Admission) -> Result<Member, StartError> {
         let cached = CachedPeers { list: admission.peers.clone(), has_joined: true };
         cached.write(dir, admission.cluster).map_err(io("write", &dir.join(peers_file::PEERS_FILE)))?;
-        // During a replacement the cluster may have one node more than `cluster.toml` can list.
+        // While a node is being replaced, the cluster may have one node more than `cluster.toml` can list. Truncate the
+        // list, but keep this node.
         let mut nodes = cached.list.nodes;
         nodes.sort_by_key(|one| one.node != admission.node);
         nodes.truncate(NODES_MAX);

@@ -27,7 +27,7 @@ use crate::node::join_request::{JoinClient, JoinFailure};
 use crate::node::{PreparedNode, keys, level, peer_address};
 
 const REJOINING_FILE: &str = "rejoining.toml";
-/// The directory that holds the old replicas until the new ones have caught up.
+/// The directory that holds a rejoining node's old, damaged replicas until its new replicas have caught up.
 pub(super) const DAMAGED_DIR: &str = "damaged";
 
 /// How a node's replicas became unusable.
@@ -76,7 +76,7 @@ impl PreparedNode {
         self.finish_rejoin(member, rejoining, &self.own_admission(member, joined)?)
     }
 
-    /// Continues a rejoin that an earlier process began, if there is one.
+    /// Resumes rejoining the cluster, if an earlier process started to rejoin and did not finish.
     pub(super) async fn resume_rejoin(&mut self, member: &Member) -> Result<Option<Member>, StartError> {
         let path = self.config.data_dir.join(REJOINING_FILE);
         match read_toml::<Rejoining>(&path)? {
@@ -101,7 +101,7 @@ impl PreparedNode {
     ) -> Result<Member, StartError> {
         let dir = self.config.data_dir.clone();
         set_replicas_aside(&dir)?;
-        // The addresses in `cluster.toml` are kept, because they may be proxies that only this node uses.
+        // Keep the addresses in `cluster.toml`, because they may be proxies that only this node uses.
         let mut file = member.file.clone();
         file.nodes.iter_mut().filter(|one| one.node == admission.node).for_each(|own| own.key = rejoining.key.0);
         let member = Member { file, ..Member::admitted(&dir, admission)? };

@@ -17,7 +17,8 @@ use crate::node::data_dir::io;
 use crate::node::error::{StartError, removed_node_error};
 
 const REMOVED_FILE: &str = "removed.toml";
-/// How long a removed node keeps answering administrators, so that a command that waits for the removal sees its end.
+/// How long a removed node keeps answering administrators, so that a command that is waiting for the removal can see
+/// that it has completed.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(3);
 const LINGER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 

@@ -81,7 +81,7 @@ impl FaultyDisk {
         Arc::new(self.clone())
     }
 
-    /// Fails the `nth` operation of this kind from now on (1: the next).
+    /// Makes the `nth` operation of this kind fail, counting from now (1 is the next one).
     pub fn fail(&self, operation: Operation, nth: u64, kind: io::ErrorKind) {
         self.lock_state().failures.push(InjectedFailure {
             operation,

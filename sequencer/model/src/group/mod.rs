@@ -25,7 +25,7 @@ pub enum GroupEdited {
     Muted {
         /// The muted member, or 0 for all members.
         user: UserId,
-        /// End of the mute, in log time. A time in the past unmutes.
+        /// When the mute ends, by the timestamps of the shard's log. A time in the past unmutes.
         until: TimeMs,
     },
     /// Creates an invite link.

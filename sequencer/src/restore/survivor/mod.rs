@@ -29,7 +29,8 @@ use crate::{Error, Result};
 
 /// Bytes of log entries that are read and applied per batch.
 const REPLAY_BATCH_BYTES: usize = 4 << 20;
-/// An erasure request reaches the shards one after another, and all of them well within this time.
+/// An upper bound, with a wide margin, on the time that an erasure request takes to reach all shards. It reaches them
+/// one after another.
 const ERASURE_REQUEST_MS_MAX: u64 = 60_000;
 
 /// The data of a surviving node, and what a recovery from it would change.
@@ -67,7 +68,7 @@ pub fn inspect(disk: &Arc<dyn Disk>) -> Result<SurvivorReport> {
     let sets = open_all_segments(&disk, &logs.iter().map(|log| log.shard).collect::<Vec<_>>())?;
     let mut erasures = BTreeSet::new();
     for (set, missing) in sets.iter().zip(missing_erasures(&sets)?).filter(|(_, missing)| !missing.is_empty()) {
-        // The recovery will read all of this shard, and must not fail halfway.
+        // Verify the shard now, because the recovery will read all of it and must not fail halfway.
         set.verify()?;
         erasures.extend(missing.into_keys());
     }

@@ -14,7 +14,7 @@ use crate::row::{AccountStatus, Person};
 /// The row that reserves an account name for one user.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct NameRow {
-    /// The account that has claimed it.
+    /// The account that has claimed the name.
     pub user: UserId,
     /// The id of the request that claimed the name.
     pub request: ClientMsgId,

@@ -226,7 +226,7 @@ impl Person {
     }
 }
 
-/// The defaults for an account that stores no `Person`.
+/// The default values for an account whose row stores no `Person` data.
 static DEFAULT_PERSON: Person = Person {
     standing: AccountStatus::Good,
     policy: WhoMayWrite::Everyone,

@@ -35,7 +35,7 @@ impl GroupSettings {
         self.links.get(place).filter(|link| now < link.until)
     }
 
-    /// Adds a link, unless it is already expired or has no uses.
+    /// Adds an invite link, unless it has already expired or allows zero uses.
     pub(crate) fn add_link(&mut self, new: JoinLink, now: TimeMs) -> Result<(), Refusal> {
         if new.until <= now || new.uses == 0 {
             return Ok(());

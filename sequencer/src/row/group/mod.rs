@@ -65,7 +65,7 @@ pub struct Silenced {
 /// A pending invitation or join request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Pending {
-    /// The user who would join.
+    /// The user who was invited, or who has asked to join.
     pub user: UserId,
     /// The inviter, or the user themselves for a join request.
     pub by: UserId,
@@ -159,7 +159,7 @@ impl GroupSettings {
         Ok(())
     }
 
-    /// Adds a pending invitation or join request. An invitation replaces the same user's request.
+    /// Adds a pending invitation or join request. Inviting a user replaces that user's pending join request.
     pub(crate) fn add_invitation_or_join_request(&mut self, pending: Pending) -> Result<(), Refusal> {
         match self.pending.binary_search_by_key(&pending.user, |known| known.user) {
             Ok(at) if pending.is_invited() && !self.pending[at].is_invited() => self.pending[at] = pending,

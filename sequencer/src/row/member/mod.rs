@@ -34,7 +34,7 @@ impl Interval {
 pub enum Role {
     /// May do everything.
     Owner,
-    /// May add and remove members.
+    /// A group admin, who may add and remove members.
     Admin,
     /// May send messages.
     Member,

@@ -63,7 +63,7 @@ pub struct MembershipBody {
     pub actor: UserId,
     /// The users who joined.
     pub joined: Vec<UserId>,
-    /// The users who left.
+    /// The users who left the group.
     pub left: Vec<UserId>,
     /// The new owner if the previous one left, or 0 if ownership is unchanged.
     pub owner: UserId,

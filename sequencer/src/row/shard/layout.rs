@@ -75,9 +75,10 @@ impl Layout {
         self.spans.get(place).filter(|span| span.first <= seal).map_or(SegmentOrdinal(0), |span| span.drops)
     }
 
-    /// Adds a compaction to the layout. `new` either merges whole segments into one of the next compaction level, or
-    /// rewrites one segment to drop more removed data. No segment number in `new` may exceed `sealed`, the number of
-    /// the newest segment. Repeating an earlier request succeeds. Data that was dropped can never come back.
+    /// Adds a compaction to the segment layout. `new` either merges whole segments into one segment of the next
+    /// compaction level, or rewrites one segment to drop more removed data. No segment number in `new` may exceed
+    /// `sealed`, the number of the newest segment. Repeating an earlier request succeeds. A request can never bring
+    /// back data that was already dropped.
     pub fn merge(&mut self, new: MergedSpan, sealed: SegmentOrdinal) -> Result<(), Refusal> {
         if !new.is_valid() || new.last > sealed || new.drops > sealed {
             return Err(Refusal::MergeMisfit);

@@ -16,7 +16,7 @@ pub struct OwnRow {
     pub history: Option<HistoryId>,
     /// The incarnation number of the shard's outbox, starting at 1. It is 0 until the `Init` command is applied.
     pub incarnation: u64,
-    /// The version of `table`.
+    /// The version of `table`, which assigns hash buckets to shards.
     pub table_epoch: u64,
     /// The cluster's table that assigns hash buckets to shards, as (first bucket, last bucket, shard).
     pub table: Vec<(Bucket, Bucket, ShardId)>,
@@ -123,8 +123,8 @@ impl OwnRow {
         ServerMsgId::pack(TimeMs(ServerMsgId::EPOCH_MS + ms), self.shard, counter)
     }
 
-    /// Issues the next user id: 41 bits of milliseconds, 12 of shard and 9 of counter, 62 in all. It is never 0,
-    /// because the first id comes after timestamp 0, counter 0.
+    /// Issues the next user id, which has 62 bits: 41 for the time in milliseconds, 12 for the shard and 9 for a
+    /// counter. It is never 0, because even the first id is greater than the pair (timestamp 0, counter 0).
     pub fn next_user_id(&mut self) -> UserId {
         let (ms, counter) = advance_id_counter(&mut self.last_user, self.time, OwnRow::USER_IDS_PER_MS);
         UserId((ms & ((1 << 41) - 1)) << 21 | u64::from(self.shard.0 & 0xfff) << 9 | u64::from(counter))

@@ -6,7 +6,7 @@ use logstore::id::TimeMs;
 /// The retention job uses the counts to enforce its daily limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Trimmed {
-    /// Days since the epoch at the last trim.
+    /// The day of the last trim, in days since the epoch.
     pub day: u64,
     /// The number of messages trimmed on the day in the `day` field. Only message kinds that count as unread are
     /// included.

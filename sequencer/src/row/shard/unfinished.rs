@@ -30,8 +30,8 @@ pub struct Begun {
 pub struct Unfinished(Arc<Vec<Begun>>);
 
 impl Unfinished {
-    /// Maximum concurrent multi-command operations per shard. That many occupy 24 KiB of the shard's metadata row. Each
-    /// usually finishes within seconds.
+    /// Maximum concurrent multi-command operations per shard. At this limit, they occupy 24 KiB of the shard's metadata
+    /// row. Each usually finishes within seconds.
     pub const MAX: usize = 1024;
 
     /// Creates the set of unfinished operations from a list. Returns `None` if the list is unsorted or too long.

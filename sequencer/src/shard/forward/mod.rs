@@ -50,7 +50,8 @@ use crate::{
     Command, Level, Malformed, Outcome, PipelineSlot, Proposal, ProposalError, ProposalResult, Refusal, encoded_len,
 };
 
-/// How long a non-pipelined proposal waits for a leader: enough for two failed elections and a successful one.
+/// How long a proposal waits for a leader, unless it is one of a connection's ordered (pipelined) sends. This is enough
+/// for two failed elections and a successful one.
 const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before a proposal is forwarded again.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
@@ -219,7 +220,8 @@ impl LeaderEndpoint {
         }
     }
 
-    /// Waits for the outcome of a forwarded request. Returns `None` if too many requests wait for a stalled shard.
+    /// Waits for the outcome of a forwarded request. Returns `None` if the shard is stalled and too many requests are
+    /// already waiting for it.
     async fn unless_stalled<T>(&self, waiting: WaitingRequest, outcome: impl Future<Output = T>) -> Option<T> {
         let mut outcome = std::pin::pin!(outcome);
         loop {
@@ -368,7 +370,8 @@ impl Forwarder {
         }
     }
 
-    /// Requests the read index until a leader answers, and waits until it is applied here.
+    /// Requests the Raft read index until a leader answers, and waits until the local replica has applied the log up to
+    /// that index.
     async fn wait_for_read_index(&self) -> bool {
         let since = Instant::runtime_now();
         loop {

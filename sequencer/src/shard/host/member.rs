@@ -34,7 +34,8 @@ pub struct MemberOptions {
     pub peers: Option<PeerList>,
     /// Durably stores every newer peer list.
     pub store_peers: Box<StorePeers>,
-    /// The generation that a join assigned to the node's replicas. Set it only in the process that made that join.
+    /// The generation (part of the replica id) that the cluster assigned to the node's replicas when the node joined.
+    /// Set it only in the process that performed that join.
     pub joined: Option<u32>,
     /// The node's address, if it is no longer the one that its peers know.
     pub new_address: Option<String>,

@@ -97,7 +97,7 @@ pub(crate) struct ShardOpener {
     replica: ReplicaId,
     /// Whether this process has created the replicas after a join, so that they cannot have acknowledged anything.
     is_new: bool,
-    /// The local replica of the meta shard, once it has a map.
+    /// The local replica of the meta shard, which stores the cluster map. Set once that replica holds a map.
     pub(super) meta: Arc<OnceLock<Arc<Shard>>>,
     pub(super) others: RemoteReplicas,
     pub(super) journal: Journal,

@@ -72,7 +72,7 @@ impl RecoveryOpening {
         let around = runtime::blocking(move || sealing::salvage_shard(&disk, id, &cache)).await;
         let around = around.map_err(|_| node_stopping_error(id))?;
         let SalvagedShard { state, sealed, mut damage, is_newest, is_alone } = around;
-        // All state rows stay in memory, so none is ever loaded from segment files.
+        // Make the row cache unlimited. All state rows then stay in memory, so none is ever loaded from segment files.
         let options =
             CoreOptions { row_cache_bytes: usize::MAX, tail_bytes: self.options.tail_bytes, seal_bytes: u64::MAX };
         let rows = Arc::new(SealedRows::new(sealed.clone(), 0));

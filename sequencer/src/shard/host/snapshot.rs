@@ -47,8 +47,8 @@ pub struct ConsistentSnapshot {
 
 /// The segments of one shard in a snapshot.
 enum ShardSnapshot {
-    /// The shard's current segments. They are already complete, because no entry has been applied since they were
-    /// written.
+    /// The shard's current segments. They already hold the shard's whole state, because no log entry has been applied
+    /// since they were written.
     Now(Arc<SegmentSet>),
     /// The shard has entries that are not in a segment file yet. Its segments arrive on this channel once those entries
     /// have been written.

@@ -107,8 +107,8 @@ impl StartupStage {
     }
 }
 
-/// Returns a cause of waiting if this node is standalone but the Raft group has other voters. The node cannot reach
-/// those voters, because it has no addresses for them.
+/// Returns a reason why the shard is not ready if this node is standalone but the Raft group has other voters. The node
+/// cannot reach those voters, because it has no addresses for them.
 fn unknown_voters(group: &Group, peers: &[ClusterNode]) -> Option<ShardNotReadyCause> {
     let others: Vec<_> = group.voters().into_iter().filter(|voter| *voter != group.node()).collect();
     (peers.is_empty() && !others.is_empty()).then_some(ShardNotReadyCause::UnknownVoters(others))

@@ -1,7 +1,8 @@
 //! The health monitor: detects a slow or full disk, and keeps the node from leading shards while that lasts.
 //!
-//! Invariants: a node with a healthy disk sends no requests. A node gives up its leaderships only while other nodes
-//! report that they are better off, so leadership does not bounce in a cluster whose disks are all slow or full.
+//! Invariants: a node with a healthy disk does not query the other nodes' health. A node gives up its leaderships only
+//! while other nodes report healthier disks, so leadership does not move back and forth in a cluster whose disks are
+//! all slow or full.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

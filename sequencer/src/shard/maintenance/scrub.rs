@@ -26,7 +26,8 @@ use crate::shard::sealing::{RateLimiter, rewrite_manifest_if_corrupt};
 const FIRST_SCRUB_DELAY: Duration = Duration::from_secs(600);
 /// The rate limit until one is configured.
 const BYTES_PER_SECOND_DEFAULT: u64 = 16 << 20;
-/// The longest sleep of an idle scrubber. It then checks whether the node still exists.
+/// The longest time that an idle scrubber (the task that verifies stored files) sleeps before it checks whether the
+/// node still exists.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(60);
 /// The number of bytes read from a state store in one transaction.
 const STORE_SCAN_BYTES: usize = 256 << 10;
@@ -129,7 +130,7 @@ fn scrub_node(node: &Maintenance) {
     }
 }
 
-/// One scrub in progress. All its methods block.
+/// One scrub (a check of all stored files) in progress. All its methods block.
 struct Scrub<'a> {
     node: &'a Maintenance,
     limiter: RateLimiter,
@@ -173,7 +174,8 @@ impl Scrub<'_> {
     /// Reads every row of the state store, which verifies the row's checksum.
     fn state_store(&mut self, core: &ShardCore) {
         let mut after = None;
-        // Fetch the store anew for each scan, because an erasure must be able to delete it.
+        // Get a new reference to the state store for each scan instead of holding one, because an erasure must be able
+        // to delete the store.
         while let Some(store) = core.rows().store().filter(|_| !self.should_stop(core)) {
             let mut rows = match store.scan(&[], after.as_deref(), STORE_SCAN_BYTES) {
                 Ok(rows) => rows,

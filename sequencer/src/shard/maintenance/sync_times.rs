@@ -4,8 +4,9 @@
 //!
 //! - A disk is slow only by comparison with its peers. If all disks are slow, none counts as slow, because moving the
 //!   leaderships would gain nothing.
-//! - A disk becomes slow only when all samples in the window are slow, while peers report their median. So disks that
-//!   become slow at the same moment see each other as slow first.
+//! - A node considers its own disk slow only when all of its recent samples are slow, whereas peers report their
+//!   median. So if several disks become slow at the same moment, each node sees its peers' disks as slow before its
+//!   own.
 //! - The thresholds for recovering are lower than those for becoming slow, so a disk near one of them does not flap.
 
 use std::collections::VecDeque;
@@ -17,7 +18,8 @@ use logstore::SyncTotals;
 const WINDOW_SAMPLES: usize = 5;
 /// A disk becomes slow if its syncs take this long, and this many times as long as those of most peers.
 const BECOMES_SLOW: (Duration, u32) = (Duration::from_millis(100), 4);
-/// A disk stays slow while its syncs take this long, and this many times as long as those of most peers.
+/// A disk that already counts as slow stays slow while its syncs exceed both thresholds: a duration, and a multiple of
+/// most peers' sync times.
 const STAYS_SLOW: (Duration, u32) = (Duration::from_millis(50), 2);
 
 /// The recent sync times of the local journal.
@@ -33,7 +35,8 @@ impl SyncTimes {
     pub(super) fn record(&mut self, totals: SyncTotals, interval: Duration) -> bool {
         let before = std::mem::replace(&mut self.totals, totals);
         let sample = match totals.finished - before.finished {
-            // One sync has lasted for the whole interval, and may never return.
+            // A single sync has been running for the whole interval and may never finish, so use the interval as the
+            // sample.
             0 if before.started > before.finished => interval,
             0 => return false,
             syncs => (totals.time - before.time).div_f64(syncs as f64),

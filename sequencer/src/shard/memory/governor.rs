@@ -41,7 +41,7 @@ const DEDUP_WINDOW_BURST_THRESHOLD_BYTES: u64 = 160 << 10;
 /// that the last objects of a burst are scattered over the allocator's pages, and each would keep a whole page
 /// resident.
 const BURST_CLEANUP_TURNOVERS: u32 = 4;
-/// The wait after a proposal was refused.
+/// The retry delay after a proposal was refused.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The end of refusals is logged after this time without any. At the limit, they start and stop many times a second.
 const REFUSALS_END_AFTER: Duration = Duration::from_secs(5);

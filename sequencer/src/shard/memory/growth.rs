@@ -8,7 +8,8 @@ use std::time::Duration;
 
 /// Growth is averaged over about this time.
 const AVERAGING_PERIOD: Duration = Duration::from_secs(1);
-/// For how many averaging periods the dedup window is expected to keep growing. It frees no id for two minutes.
+/// For how many averaging periods the memory of the deduplication window is expected to keep growing. The window keeps
+/// each message id for two minutes, so it frees nothing during that time.
 const DEDUP_GROWTH_PERIODS: u64 = 30;
 /// For how many averaging periods the resident size is expected to keep growing. The allocator returns freed memory
 /// with a delay of a second or more.

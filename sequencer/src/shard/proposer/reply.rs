@@ -118,7 +118,7 @@ pub(crate) enum ReplyTicket {
     },
     /// The ticket covers only some of the proposal's commands.
     Part {
-        /// Collects the results of all parts.
+        /// Collects the results of all parts of a proposal that was split across log entries.
         assembly: Arc<ResultCollector>,
         /// The indexes of these commands in the proposal, in the order in which they appear in the entry.
         positions: Vec<u32>,

@@ -33,7 +33,7 @@ impl Shard {
         };
         let scanned = runtime::blocking(scan).await.and_then(|scanned| scanned);
         let Scanned { rows, .. } = scanned.map_err(|source| Error::SealedState { shard, source })?;
-        // The ids of groups are contiguous in the table, and conversation rows are never deleted.
+        // All group ids sort next to each other in the conversation table, and conversation rows are never deleted.
         let id_of = |key: &Key| if let Key::Conversation(id) = key { Some(*id) } else { None };
         Ok(rows.iter().filter_map(|(key, _)| id_of(key)).filter(|id| is_group(*id)).collect())
     }

@@ -21,7 +21,7 @@ const TRANSIENT_ATTEMPTS_MAX: u32 = 5;
 pub(super) enum Severity {
     /// Fatal: data may be lost even if the next sync succeeds, so the node stops.
     Final,
-    /// Transient: a retry may succeed.
+    /// A transient error: a retry may succeed.
     Passing,
     /// Persistent: retries will not help until the cause is repaired.
     Lasting,

@@ -43,8 +43,8 @@ pub(crate) async fn retry_journal_purge_if_retaining(shard: &Shard) {
     }
 }
 
-/// The log index above which sealed entries are retained while the journal has room. `None` if no entries need to be
-/// retained.
+/// The log index above which the journal, while it has room, retains entries that are already in segment files. `None`
+/// if no entries need to be retained.
 fn retention_start_index(shard: &Shard) -> Option<LogIndex> {
     if shard.journal.zeroes_recycled() {
         return None;

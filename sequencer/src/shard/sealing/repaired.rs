@@ -25,7 +25,8 @@ pub(crate) fn publish_repaired_segment(
     let absorbed = core.rows().store().map_or(0, |store| store.mark().ordinal);
     let is_same_segment = before.manifest().segments().iter().any(|listed| listed.id() == info.id());
     if !is_same_segment && (info.span.first.0..=info.span.last.0).contains(&absorbed) {
-        // The state store names a segment that is no longer listed, so the compaction task must rebuild it.
+        // The state store refers to a segment that is no longer in the manifest, so the compaction task must rebuild
+        // the store.
         core.rows().lose_store();
     }
     core.switch_to_compacted_segments(after);

@@ -42,7 +42,8 @@ pub(crate) fn restore(
     let log = journal.shard_log(shard);
     check_journal_continues_segments(shard, sealed.manifest(), &log)?;
     if log.last.is_none() && sealed.segments().is_empty() {
-        // An empty replica may have been receiving segments from its leader, and resumes that transfer.
+        // Keep partly received segments: an empty replica may have been receiving them from its leader, and will resume
+        // that transfer.
         log_removed_leftovers(&sealed.remove_leftovers_except_arriving()?);
         return load_state(journal.disk(), shard, sealed, store_memory_bytes);
     }

@@ -42,7 +42,7 @@ pub(super) fn update_store_from_segments(
     }
 }
 
-/// Opens the store, if there is one that matches the manifest.
+/// Opens the shard's on-disk state store, if there is one that matches the manifest.
 pub(super) fn open_if_matches_manifest(
     disk: &Arc<dyn Disk>,
     manifest: &Manifest,

@@ -1,5 +1,6 @@
-//! Proposes the `Seal` command, which moves recent log entries to a segment. It is proposed when the unsealed entries
-//! are large, are old enough that the deduplication window should advance, or keep journal files from being released.
+//! Proposes the `Seal` command, which moves recent log entries to a segment. It is proposed in three cases: the entries
+//! that are not yet in a segment are large, they are old enough that the deduplication window should advance, or they
+//! keep journal files from being released.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -49,8 +49,8 @@ pub(in crate::state) struct MemberIndex {
     /// The oldest layer in `frozen` is merged into `base` one hash table at a time. This is the index of the next
     /// table.
     fold_next: usize,
-    /// The memberships that are older than those in `frozen`, merged into one layer. `None` once they are stored only
-    /// on disk.
+    /// The memberships that are older than those in the read-only layers (`frozen`), merged into one layer. `None` once
+    /// they are stored only on disk.
     base: Option<Layer>,
     /// A cache of each user's memberships, as read from disk. A cache entry includes all of the user's memberships that
     /// are missing from the in-memory layers. It may also include some that are in those layers.

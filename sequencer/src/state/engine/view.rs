@@ -208,7 +208,7 @@ impl<'a> StateView<'a> {
         }
     }
 
-    /// The user's currently active push tokens, oldest first, if this is their home shard.
+    /// The user's currently active push tokens, oldest first, if this shard stores the user's account.
     pub fn push_tokens(&self, user: UserId) -> Vec<&'a PushToken> {
         let (account, place) = (self.user(user), ConversationId::system(user));
         let row = match self.state.tokens.near(&place) {
@@ -285,7 +285,8 @@ impl<'a> StateView<'a> {
                 Some(sealed) => conversations.extend_from_slice(sealed),
                 None => self.missing.borrow_mut().places.push(user),
             }
-            // A recently sealed membership is listed both in memory and on disk, so remove duplicates.
+            // A membership that was recently written to a segment is listed both in memory and on disk, so remove
+            // duplicates.
             conversations.sort_unstable();
             conversations.dedup();
         }

@@ -40,7 +40,7 @@ const HASH_BYTES: usize = 8;
 const HEADER_BYTES: usize = 4096;
 /// The file offset of page 1. Page 0 is stored inside the two file headers.
 const PAGES_OFFSET: u64 = 2 * HEADER_BYTES as u64;
-/// The bytes of page 0 that redb uses.
+/// How many bytes of page 0 redb uses.
 const PAGE_ZERO_BYTES: usize = 512;
 const PAGE_ZERO_OFFSET: usize = 32;
 const MAGIC: [u8; 8] = *b"SKEINSTO";

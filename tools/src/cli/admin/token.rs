@@ -24,7 +24,8 @@ pub struct Args {
     admin: AdminArgs,
 }
 
-/// Allowance for clock skew and truncation to whole seconds, when checking whether the server shortened the lifetime.
+/// Allowance for clock skew and for truncation to whole seconds, when checking whether the server issued a token with a
+/// shorter lifetime than requested.
 const CLOCK_SKEW_ALLOWANCE_MS: u64 = 120_000;
 
 fn parse_lifetime(text: &str) -> Result<Duration, String> {

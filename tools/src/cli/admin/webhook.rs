@@ -140,7 +140,8 @@ async fn set_webhook(args: SetArgs, globals: &Globals) -> Result<Vec<Webhook>, F
     let wants =
         [EventCategory::Messages, EventCategory::Groups, EventCategory::Presence].map(|one| args.events.contains(&one));
     match connect(&args.admin, globals).await?.0.set_webhook(&args.name, &args.url, &secret, wants).await {
-        // Only the server knows whether the webhook exists, in which case it keeps its secret.
+        // Let the server decide whether a secret is required: only it knows whether the webhook already exists, in
+        // which case the webhook keeps its secret.
         Err(Error::Refused(refusal)) if !args.secret_stdin && refusal.message.contains("no secret") => {
             Err(Failure::Refused(anyhow::anyhow!("{refusal}; a new webhook needs one: pipe it in with --secret-stdin")))
         }

@@ -160,7 +160,7 @@ impl From<&NodeChange> for ChangeRow {
     }
 }
 
-/// Starts the change and, if asked to, waits for its end.
+/// Starts the membership change and, if requested, waits until it completes.
 pub async fn run(request: Request, globals: &Globals, printer: &mut Printer) -> Outcome {
     let (connection, _) = connect(&request.target.admin, globals).await?;
     let accepted = request.start(&connection).await?;

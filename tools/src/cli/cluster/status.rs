@@ -32,7 +32,7 @@ struct NodeRow {
     why: String,
     /// The node's state in the cluster map. `None` for a standalone node, and below format level 5.
     state: Option<String>,
-    /// Whether the cluster's plan makes the node a voter, and not only a learner.
+    /// Whether the cluster's plan makes the node a Raft voter, rather than only a learner.
     voter: Option<bool>,
     /// What is wrong with the node's disk or files.
     problems: Vec<String>,

@@ -57,7 +57,7 @@ pub struct RecordRow {
     /// Description of the change, if the record changes a group's settings.
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<String>,
-    /// Short text that stands in for the content.
+    /// A short text that summarizes the content.
     #[serde(skip_serializing_if = "String::is_empty")]
     preview: String,
     /// The message that this one replies to.

@@ -22,7 +22,7 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 const URL_SCHEME: &str = "s3://";
-/// A larger file is uploaded in parts of this size. S3 allows 10,000 parts, which is 78 GiB.
+/// A file larger than this is uploaded in parts of this size. S3 allows 10,000 parts, so the largest file is 78 GiB.
 const PART_BYTES: u64 = 8 << 20;
 /// The size of a read request. It starts at the minimum, and doubles while a file is read sequentially.
 const CHUNK_BYTES_MIN: u64 = 64 << 10;
@@ -77,7 +77,7 @@ impl Bucket {
         Ok(Bucket(Arc::new(Client { url, prefix, store, chunks: Mutex::default(), staging, runtime })))
     }
 
-    /// Returns the URL of the prefix.
+    /// Returns the S3 URL of the location (bucket and prefix) that holds the backups.
     pub fn url(&self) -> &str {
         &self.0.url
     }
@@ -153,7 +153,7 @@ impl BucketFile {
         }
         let read_ahead = own.find(|chunk| chunk.end() == offset).map_or(0, |chunk| 2 * chunk.bytes.len() as u64);
         let end = self.bytes.min(offset + wanted.max(read_ahead).clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX));
-        // Near the end of a file the chunk also covers earlier bytes, because a segment is opened from its end.
+        // Near the end of a file, extend the chunk backwards, because opening a segment reads the sections at its end.
         let start = offset.min(end.saturating_sub(CHUNK_BYTES_MIN));
         let bytes = self.client.run(self.client.store.get_range(&self.object, start..end))?;
         let chunk = Chunk { object: self.object.clone(), start, bytes };
@@ -249,7 +249,8 @@ fn parse_url(url: &str) -> anyhow::Result<(&str, ObjectPath)> {
 fn configure(bucket: &str) -> anyhow::Result<AmazonS3> {
     let builder = AmazonS3Builder::from_env();
     let setting = |key: AmazonS3ConfigKey| builder.get_config_value(&key).filter(|value| !value.is_empty());
-    // Without a key, the library would ask a cloud's metadata service, and take long to fail anywhere else.
+    // Require explicit credentials. Without them, the S3 library would query a cloud's metadata service, which takes a
+    // long time to fail outside that cloud.
     if setting(AmazonS3ConfigKey::AccessKeyId).is_none() || setting(AmazonS3ConfigKey::SecretAccessKey).is_none() {
         bail!("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
     }

@@ -124,7 +124,7 @@ pub struct CompletedBackup {
     points: Option<points::Range>,
     /// Why this backup does not extend the range of point-in-time restore, even though an earlier backup exists.
     no_points: Option<String>,
-    /// Keeps other backups out of a directory while the caller works on it.
+    /// Prevents other backups from using the directory while the caller works on it.
     _reservation: Reservation,
 }
 
@@ -138,7 +138,7 @@ pub struct SaveRow {
     records: u64,
     files: u64,
     bytes: u64,
-    /// Number of files that no older backup contains. The next field is their total size.
+    /// Number of files that no older backup contains. `new_bytes` is their total size.
     new_files: u64,
     new_bytes: u64,
     /// Start of the time range that this backup makes available to point-in-time restore.

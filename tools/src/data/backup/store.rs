@@ -54,7 +54,7 @@ pub struct Store {
     bucket: Option<Bucket>,
 }
 
-/// The right to add the backup with a certain number. No concurrent backup uses the same files.
+/// A reservation of the next backup number. While it is held, no concurrent backup uses the same files.
 pub struct Reservation {
     /// The number of the new backup.
     pub number: u64,
@@ -292,7 +292,7 @@ fn backup_file_path(number: u64) -> String {
     format!("{BACKUP_METADATA_DIR}/{number:010}{BACKUP_FILE_SUFFIX}")
 }
 
-/// Returns the backup numbers of the file names that end in `suffix`.
+/// Parses the backup numbers from the file names that end in `suffix`.
 fn numbers_in(names: &[String], suffix: &str) -> impl Iterator<Item = u64> {
     names.iter().filter_map(move |name| name.strip_suffix(suffix)?.parse().ok())
 }

@@ -32,7 +32,7 @@ mod remote;
 
 pub use remote::Remote;
 
-/// A small block cache suffices: scans bypass it, and lookups are few.
+/// The size of the block cache. A small one suffices, because scans bypass it and there are few lookups.
 const BLOCK_CACHE_BYTES: u64 = 8 << 20;
 
 /// Maximum number of snapshots to request from an older node that does not check their consistency itself.

@@ -67,7 +67,7 @@ impl Remote {
 
 impl Drop for Remote {
     fn drop(&mut self) {
-        // If this request fails, the node releases the export by itself.
+        // Ignore an error: if this request fails, the node releases the export by itself.
         let _ = self.runtime.block_on(self.connection.close_export(self.exported.export));
     }
 }

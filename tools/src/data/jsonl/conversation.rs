@@ -22,7 +22,7 @@ pub struct Conversation {
     pub conversation: Hex,
     /// The newest seq_id, or 0 if it has no records.
     pub last_seq: u64,
-    /// Number of messages in the conversation that count toward unread counts.
+    /// The total number of the conversation's messages, counting only the kinds that can be unread.
     pub last_ordinal: u64,
     /// Time of the conversation's newest record.
     pub last_time_ms: u64,

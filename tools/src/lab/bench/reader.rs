@@ -1,4 +1,4 @@
-//! A user with thousands of conversations, and the users who write to them.
+//! The benchmark's test data: a user with thousands of conversations, and the users who write to that user.
 
 use super::send::plan::{Pair, Texts, Window};
 use super::send::sender::{Load, Senders};

@@ -24,7 +24,7 @@ impl Gate {
         Gate { what, is, wanted, met: is <= wanted }
     }
 
-    /// Creates a benchmark target with a lower bound. `is` holds the measured value, and `wanted` the minimum.
+    /// Creates a benchmark target that is met if the measured value `is` is at least `wanted`.
     pub fn at_least(what: &'static str, is: f64, wanted: f64) -> Gate {
         Gate { what, is, wanted, met: is >= wanted }
     }

@@ -40,7 +40,8 @@ pub struct Target {
     pub http: Vec<SocketAddr>,
     /// The server's process ids, if they are known.
     pub pids: Vec<u32>,
-    /// Directory for baseline measurements: on the server's disk, if that is local.
+    /// The directory in which baseline measurements write their files. It is on the server's disk if the server runs on
+    /// this machine.
     pub dir: PathBuf,
     _own: Option<OwnedProcesses>,
 }

@@ -16,7 +16,7 @@ use super::ports::Ports;
 /// The shell's exit code for a program ended by Ctrl-C.
 const EXIT_INTERRUPTED: i32 = 130;
 
-/// Number of running nodes and clusters. The signal handler that stops the last one exits the process.
+/// Number of running nodes and clusters. The signal handler that stops the last of them also exits the process.
 static RUNNING_CLUSTER_COUNT: AtomicUsize = AtomicUsize::new(0);
 
 /// A node that runs as a child of this process.

@@ -33,7 +33,7 @@ pub enum Ports {
 pub enum Listener {
     /// For clients.
     Clients,
-    /// For health checks, metrics and the JSON API.
+    /// The HTTP port, for health checks, metrics and the JSON API.
     Http,
     /// The port that other nodes connect to.
     Peers,

@@ -41,7 +41,8 @@ impl Link {
     }
 
     /// Starts a non-blocking connect, from the local address `from` if given. The connection is established once the
-    /// socket is writable. If `far` is set, the kernel's buffers are kept as small as for a remote peer.
+    /// socket is writable. If `far` is set, the kernel's socket buffers are kept as small as they would be for a peer
+    /// on another machine.
     pub fn begin(addr: SocketAddr, from: Option<IpAddr>, far: bool) -> io::Result<Link> {
         let socket = Socket::new(Domain::for_address(addr), Type::STREAM, None)?;
         socket.set_nonblocking(true)?;
@@ -263,8 +264,8 @@ const OUTGOING_FIXED_BYTES: usize = 18 + 18 + 2;
 
 /// Returns an upper bound on the bytes that a message adds to a send frame.
 pub fn outgoing_bytes_max(content: usize) -> usize {
-    // The message's tag and length (a length below 2 MiB takes 3 bytes), the fixed part, and the content with its tag
-    // and length.
+    // The sum of three parts: the message's protobuf tag and length (a length below 2 MiB takes 3 bytes), its
+    // fixed-size fields, and the content with its own tag and length.
     4 + OUTGOING_FIXED_BYTES + 4 + content
 }
 

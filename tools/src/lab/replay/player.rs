@@ -114,7 +114,7 @@ pub struct Player {
     pub standing: ConnectionState,
     /// Whether the socket is polled for writability.
     pub watching_writes: bool,
-    /// Whether there is something to write.
+    /// Whether the player has output waiting to be written to its socket.
     pub dirty: bool,
     /// Whether this connection has finished catching up and now receives live deliveries.
     pub caught_up: bool,

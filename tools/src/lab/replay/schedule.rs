@@ -66,7 +66,7 @@ impl Pacer {
 
     /// Returns when `message` is due, relative to the start.
     pub fn due(&self, message: u32) -> Duration {
-        // f64 is exact enough: a day at 10,000/s is off by nanoseconds.
+        // f64 is precise enough: after a day at 10,000 messages per second, the error is only nanoseconds.
         Duration::from_secs_f64(self.interval.as_secs_f64() * f64::from(message))
     }
 

@@ -29,7 +29,7 @@ pub const SHARDS: u16 = 4;
 pub struct Cluster {
     nodes: Vec<Node>,
     gateways: Vec<Gateway>,
-    /// What only a run needs in which nodes join and leave.
+    /// The state that is needed only by runs in which nodes join and leave the cluster.
     turnover: Option<Turnover>,
     /// The network between the nodes, or `None` for a single node.
     network: Option<Network>,
@@ -80,7 +80,8 @@ impl ClusterOptions {
         [self.arguments.clone(), scrubbing.unwrap_or_default()].concat()
     }
 
-    /// Creates the network between `machines` machines for nodes, and the gateways. A single node needs none.
+    /// Creates the test network for `machines` node machines and the gateways. Returns `None` for a single node, which
+    /// needs no network.
     fn create_network(&self, machines: u16) -> Result<Option<Network>, Failure> {
         let network = (machines > 1).then(|| Network::create(self.network, machines + self.gateways)).transpose()?;
         // A node that joins or moves tells its peers its own address, so their connections to it bypass the proxy.

@@ -28,7 +28,7 @@ pub enum FaultKind {
     SyncFails,
     /// For a few seconds, fsync reports success without writing anything. Then the disk loses power.
     SyncLies,
-    /// Every fsync takes 200 ms longer. The node must give up its leaderships, and recover by itself.
+    /// Delays every fsync by 200 ms. The node is expected to give up its leaderships, and to recover by itself.
     SlowDisk,
     /// The node's disk has no free space. The node must give up its leaderships, and recover by itself.
     FullDisk,
@@ -36,11 +36,11 @@ pub enum FaultKind {
     CorruptSegment,
     /// Bytes of a stopped node's journal are overwritten. The node must get new replicas from its peers.
     CorruptJournal,
-    /// `skein cluster replace`, then the join of a new node.
+    /// Runs `skein cluster replace`, and then lets a new node join.
     Replace,
     /// The join of a new node, then `skein cluster remove`.
     Remove,
-    /// `skein cluster drain`, then `skein cluster cancel`.
+    /// Runs `skein cluster drain`, and then `skein cluster cancel`.
     Drain,
     /// kill -9 and the loss of the whole data directory, then `skein cluster replace` and a join under the same id.
     LostDisk,

@@ -130,7 +130,7 @@ impl Injector {
         Ok(())
     }
 
-    /// Returns the time at which the fault took effect.
+    /// Injects a fault and later heals it. Returns the time at which the fault took effect.
     async fn inject_and_heal(&self, injection: Injection) -> anyhow::Result<Instant> {
         let (Injection { replica, kind, lasts, cuts, .. }, cluster) = (injection, &self.cluster);
         // Record the start time only once the fault is in effect. Otherwise a message acknowledged just before the fault

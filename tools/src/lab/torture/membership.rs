@@ -93,7 +93,8 @@ impl Injector {
         self.until_ready(replica).await
     }
 
-    /// Waits until a node that has lost its replicas of `generation` votes with new ones.
+    /// Waits until a node that has lost its replicas has rejoined the cluster and is a voter again. `generation` is the
+    /// generation number of the lost replicas; the new ones have a higher number.
     pub(super) async fn until_rejoined(
         &self,
         replica: Replica,

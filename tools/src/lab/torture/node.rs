@@ -116,7 +116,7 @@ impl Node {
         self.disk_image()?.cut_power()
     }
 
-    /// Returns the node's own disk.
+    /// Returns the node's dedicated disk image. Fails if it has none.
     pub fn disk_image(&self) -> anyhow::Result<&Disk> {
         self.disk.as_ref().context("the node has no dedicated disk image")
     }

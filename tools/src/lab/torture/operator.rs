@@ -27,7 +27,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Injector {
-    /// Runs `act` on the node at a position of the cluster.
+    /// Runs `act` on the cluster's node that `replica` identifies.
     pub(super) async fn with_node<T: Send + 'static>(
         &self,
         replica: Replica,

@@ -23,7 +23,8 @@ pub struct Probe {
     pub faults: watch::Receiver<()>,
 }
 
-/// Waits for the next fault and returns the conversations to probe. Returns `None` at once for an ordinary client.
+/// Waits for the next fault and returns the conversations to probe. Returns `None` at once if the client is not a probe
+/// client.
 pub async fn next_probe(probe: &mut Option<Probe>) -> Option<Vec<ConversationId>> {
     let probe = probe.as_mut()?;
     probe.faults.changed().await.ok()?;

@@ -1,5 +1,5 @@
-//! Reads every conversation's history from every replica. Each is read once per user who may have been a member, signed
-//! in as that user.
+//! Reads every conversation's history from every replica. Each conversation is read once per user who may have been a
+//! member, signed in as that user.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -49,7 +49,7 @@ pub struct Summary {
     pub findings: u64,
     /// Number of violations, by the name of the check that found them.
     pub findings_by_point: BTreeMap<&'static str, u64>,
-    /// Descriptions of some findings.
+    /// Descriptions of some of the violations that the checker found.
     pub examples: Vec<String>,
     /// Recovery time of each shard that the affected node led: from the fault to the first durable ack of a message
     /// sent after it.

@@ -30,7 +30,8 @@ impl Injector {
         self.retry(|| self.with_node(replica, |node| node.ensure_gauge(FULL_DISK_GAUGE, 0.0))).await
     }
 
-    /// Repeats `renew` until `lasts` has passed, and the node has set `gauge` and given up its leaderships.
+    /// Keeps a disk fault active by calling `renew` repeatedly. Returns once the time `lasts` has passed and the node
+    /// has reacted, by setting the metric `gauge` and giving up its leaderships.
     async fn keep_sick(
         &self,
         replica: Replica,

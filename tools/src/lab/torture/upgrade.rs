@@ -32,9 +32,10 @@ enum UpgradeStep {
     /// Kills a process and restarts it from the older binary, which must replay the journal entries that the newer
     /// binary had not yet moved to segments.
     Back(Replica),
-    /// `skein cluster upgrade` must fail and name the last node, which still runs the older binary.
+    /// The step that runs `skein cluster upgrade` too early. The command must fail and name the last node, which still
+    /// runs the older binary.
     UpgradeIsRefused,
-    /// `skein cluster upgrade` must raise the format level of every node.
+    /// The step that runs `skein cluster upgrade`, which must raise the format level of every node.
     Upgrade,
     /// Checks that the older binary refuses to open an upgraded node's data directory, then restarts the node with the
     /// current binary.

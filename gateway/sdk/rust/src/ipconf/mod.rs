@@ -34,7 +34,7 @@ pub struct ListedGateway {
     pub tcp: String,
     /// The URL of its WebSocket. Empty if it advertises none.
     pub websocket: String,
-    /// Its zone. Empty if it has none.
+    /// The gateway's zone. Empty if it has none.
     pub zone: String,
     /// `false` if it is overloaded or full, or cannot store messages.
     pub healthy: bool,

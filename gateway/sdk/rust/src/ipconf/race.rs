@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::Error;
 
-/// How long an attempt runs before the next one starts beside it.
+/// How long a connection attempt runs before the next attempt starts in parallel.
 const HEAD_START: Duration = Duration::from_millis(250);
 
 /// Starts the attempts in order, each when an earlier one has failed or after [`HEAD_START`], and returns the first

@@ -38,8 +38,8 @@ impl From<proto::NodeHealth> for NodeHealth {
 }
 
 impl Connection {
-    /// Starts a scrub on every node. Returns the nodes on which it could not be started, each with the reason.
-    /// [`Connection::look_at_cluster`] reports the progress.
+    /// Starts a scrub (a check of all stored files) on every node. Returns the nodes on which it could not be started,
+    /// each with the reason. [`Connection::look_at_cluster`] reports the progress.
     pub async fn start_scrub(&self) -> Result<Vec<(NodeId, String)>, Error> {
         let started: proto::StartedScrub = self.call(Operation::StartScrub, &proto::StartScrub {}).await?;
         let failed = started.nodes.into_iter().filter(|start| !start.failure.is_empty());

@@ -24,7 +24,7 @@ pub enum NodeAction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NodeMedia {
-    /// The change is refused if the node may have any files.
+    /// The node is expected to store no media files. The removal is refused if it may have any.
     RequireNone,
     /// The files have been copied to this node.
     Heir(NodeId),
@@ -48,7 +48,7 @@ pub struct NodeChange {
     pub shards_done: u32,
     /// The number of shards, including the one that stores the cluster map.
     pub shards: u32,
-    /// The nodes that vote under the current plan.
+    /// The nodes that the cluster's current replica plan makes Raft voters.
     pub voters: Vec<NodeId>,
     /// Rises whenever the node joins with an empty disk.
     pub generation: u32,

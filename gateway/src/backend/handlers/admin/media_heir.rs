@@ -78,7 +78,8 @@ async fn require_copies(core: &LocalCore, node: NodeId, heir: NodeId) -> Result<
     let Some(sample) = stored_on(core, node, Vec::new()).await.filter(|sample| !sample.is_empty()) else {
         return Ok(());
     };
-    // The cluster refuses an heir that does not answer.
+    // If the node that is to take over the files (the heir) does not answer, skip this check. The cluster then refuses
+    // the change anyway.
     let Some(copied) = stored_on(core, heir, sample.clone()).await else { return Ok(()) };
     let Some(missing) = sample.iter().find(|media| !copied.contains(media)) else { return Ok(()) };
     let what = format!(

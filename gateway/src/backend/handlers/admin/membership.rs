@@ -1,5 +1,5 @@
-//! Drains, removals and replacements of nodes. The cluster decides and carries them out ([`sequencer::cluster`]); these
-//! handlers only start them and report their progress.
+//! Handlers for draining, removing and replacing nodes. The cluster decides on these changes and carries them out
+//! ([`sequencer::cluster`]); the handlers only start them and report their progress.
 
 use std::time::Duration;
 

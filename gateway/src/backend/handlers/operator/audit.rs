@@ -15,7 +15,7 @@ use crate::wire::proto;
 
 /// The number of entries that are read together when a request has a filter.
 const ENTRIES_PER_READ: usize = 1000;
-/// The most reads of one request. This bounds the work for a filter that matches few entries.
+/// Maximum number of audit log reads per request. This bounds the work for a filter that matches few entries.
 const READS_MAX: usize = 20;
 
 pub(crate) async fn list(core: &LocalCore, _: Caller, body: Bytes) -> Answer {

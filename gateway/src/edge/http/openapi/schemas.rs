@@ -28,7 +28,7 @@ const JSON_NUMBER_MAX: i64 = 1 << 53;
 const DECIMAL_PATTERN: &str = "^[0-9]{1,20}$";
 const OPTIONAL_UUID_PATTERN: &str = "^([0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})?$";
 
-/// The protocol's messages, by the directions in which they travel.
+/// The schemas of the protocol's messages, grouped by whether they appear in requests or in responses.
 pub(super) struct Schemas {
     in_requests: BTreeSet<String>,
     in_responses: BTreeSet<String>,

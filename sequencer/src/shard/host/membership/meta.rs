@@ -85,7 +85,8 @@ impl Membership {
         }
     }
 
-    /// Founds the meta shard, unless another node has done so. Returns once this replica has a map.
+    /// Initializes the meta shard with the first cluster map, unless another node has done so. Returns once this
+    /// replica has a cluster map.
     pub(super) async fn found_map(&self, meta: &Shard) {
         while applied_map(meta).is_none() && !self.knows_of_a_map() {
             if let Err(error) = self.try_to_found_map(meta).await {

@@ -47,7 +47,7 @@ pub(crate) struct MemberIdentity {
     pub(crate) cluster: HistoryId,
     /// The id of this node's replica in every shard.
     pub(crate) replica: ReplicaId,
-    /// The format level of the data directory. It rises before that of the shards.
+    /// The format level of the data directory. During an upgrade, it is raised before the shards' format levels are.
     pub(crate) level: NodeLevel,
     pub(crate) peers: PeerDirectory,
     /// This node's address, if it is no longer the one that its peers know.
@@ -63,7 +63,7 @@ pub(crate) struct Membership {
     clock: Arc<ClusterClock>,
     /// Set once the data shards are open.
     data_shards: OnceLock<Vec<Arc<Shard>>>,
-    /// Set once the local replica of the meta shard has a map.
+    /// The local replica of the meta shard, which stores the cluster map. Set once that replica holds a map.
     meta: Arc<OnceLock<Arc<Shard>>>,
     /// The newest map that the local replica has applied.
     map: watch::Sender<Option<Arc<ClusterMap>>>,

@@ -62,14 +62,16 @@ impl Membership {
     }
 }
 
-/// Takes the next step if this node leads the shard. Returns whether it changed the membership.
+/// If this node leads the shard, makes the next change that brings the shard's Raft membership closer to the cluster's
+/// plan. Returns whether it changed the membership.
 async fn take_step(group: &Group, meta: &Shard) -> Result<bool, ChangeFailed> {
     let view = group.membership();
     if group.leading_term() != Some(view.term) {
         return Ok(false);
     }
     if view.is_joint() && view.is_committed {
-        // This needs no plan, so the shard does not stay joint while the meta shard is unavailable.
+        // Finish the joint configuration (a half-done change of voters) without reading the cluster's plan. That way
+        // the change completes even while the meta shard, which stores the plan, is unavailable.
         return group.finish_joint_change(&view).await.map(|()| true);
     }
     let Some(map) = current_map(meta).await else { return Ok(false) };

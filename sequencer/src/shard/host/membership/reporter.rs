@@ -43,7 +43,8 @@ impl Membership {
         }
     }
 
-    /// This node's record. `None` if the map is older than this node's admission, or if the node has been removed.
+    /// This node's record in the cluster map. `None` if the map is older than this node's admission to the cluster, or
+    /// if the node has been removed.
     fn own_record<'a>(&self, map: &'a ClusterMap) -> Option<&'a NodeRecord> {
         map.node(self.node()).filter(|record| record.replica() == self.replica())
     }

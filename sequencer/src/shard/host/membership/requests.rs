@@ -18,7 +18,7 @@ use crate::{Command, Level, MapStep, NodeHealth, Outcome, PeerList, runtime};
 
 /// How often a write is attempted when other writers get in between.
 const WRITE_ATTEMPTS_MAX: usize = 16;
-/// A node that does not answer within this time counts as down when a change is checked.
+/// When a membership change is validated, a node that does not answer within this time counts as down.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a change waits for the first map, which appears moments after an upgrade or a start.
 const FIRST_MAP_TIMEOUT: Duration = Duration::from_secs(5);

@@ -108,7 +108,7 @@ impl Repairs {
     }
 }
 
-/// The replica's listed segments that are quarantined.
+/// The segments in the replica's manifest that are quarantined because they are suspected of corruption.
 pub(super) fn quarantined_segments(core: &ShardCore) -> Vec<Arc<Segment>> {
     let set = core.rows().segments();
     set.segments().iter().filter(|segment| segment.quarantine().reason().is_some()).cloned().collect()
@@ -124,7 +124,7 @@ pub(in crate::shard) fn corrupt_file(error: &Error) -> Option<&str> {
     }
 }
 
-/// Exports the repair counters before the first repair.
+/// Registers the repair counters with a value of 0, so that they appear in the metrics before the first repair.
 pub(super) fn register_counters() {
     for file in ["segment", "manifest"] {
         metrics::counter!("skein_repairs_total", "file" => file).increment(0);

@@ -1,8 +1,8 @@
 //! Chooses the segment of another replica that can replace a corrupt local segment.
 //!
-//! Invariants: the replacement covers whole local segments, and nothing beyond the newest one. Unless it has the same
-//! identity as the corrupt segment, it comes from a replica that has completed every rewrite that this one has. So it
-//! holds nothing that was erased here.
+//! Invariants: the replacement covers whole local segments, and nothing beyond the newest local segment. It either has
+//! the same content hash as the corrupt segment, or comes from a replica that has completed every segment rewrite that
+//! the local replica has. So it holds no data that was already erased locally.
 
 use logstore::Manifest;
 use logstore::segment::{SegmentInfo, Span};

@@ -108,7 +108,7 @@ struct StartupRepair<'a> {
 }
 
 impl StartupRepair<'_> {
-    /// Repairs the file. Waits for nodes that may be able to supply it later.
+    /// Repairs the file. If other nodes may be able to supply it later, waits for them.
     async fn run(&self) -> std::result::Result<(), RepairError> {
         let (mut reported, mut searches) = (None, 1);
         loop {
@@ -170,7 +170,7 @@ impl StartupRepair<'_> {
         manifest.ok_or(RepairError::NoIntactCopy)
     }
 
-    /// Downloads the segments of `manifest` that are not here intact, and stores the manifest.
+    /// Downloads the segments of `manifest` that are missing or corrupt on this node, and stores the manifest.
     async fn install(
         &self,
         manifest: Manifest,
@@ -205,8 +205,8 @@ impl StartupRepair<'_> {
         Err(error)
     }
 
-    /// Truncates the journal before the index of the committed entry `sealed`, if it holds a different entry there. That
-    /// entry and those after it are from a deposed leader.
+    /// If the journal holds a different entry at the index of the committed entry `sealed`, removes that entry and all
+    /// later ones. They came from a former leader.
     async fn truncate_conflicting_entries(&self, sealed: LogId) -> std::result::Result<(), RepairError> {
         let (journal, shard) = (self.fetcher.journal.clone(), self.shard);
         let Some(found) = self.fetcher.write(move || entry_id(&journal, shard, sealed.index)).await? else {

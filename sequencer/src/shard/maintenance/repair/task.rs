@@ -68,7 +68,7 @@ struct RepairTask {
     fetcher: Fetcher,
 }
 
-/// When a failed repair is tried again.
+/// The schedule for retrying a failed repair.
 #[derive(Clone, Copy)]
 struct Backoff {
     delay: Duration,

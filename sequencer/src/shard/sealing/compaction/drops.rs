@@ -231,7 +231,7 @@ fn read_removal_markers(segment: &Arc<Segment>) -> impl Iterator<Item = Result<R
     })
 }
 
-/// Iterates over the rows of a segment's state delta with keys in `[first, end)`.
+/// Iterates over the changed state rows stored in a segment (its state delta) whose keys are in `[first, end)`.
 pub(in crate::shard::sealing) fn read_delta_rows(
     segment: &Arc<Segment>,
     [first, end]: [Bytes; 2],

@@ -12,8 +12,8 @@ use crate::shard::{Shard, sealing};
 pub struct CompactPlan {
     /// The shard.
     pub shard: ShardId,
-    /// The input segments start with the data written by the `Seal` command (a flush of the journal to a segment) with
-    /// this number.
+    /// The number of the first `Seal` command (a flush of the journal to a segment) whose data is in the input
+    /// segments.
     pub first: SegmentOrdinal,
     /// The input segments hold the data up to the `Seal` command (a flush of the journal to a segment) with this
     /// number.

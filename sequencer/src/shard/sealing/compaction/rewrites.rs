@@ -84,7 +84,7 @@ pub(in crate::shard::sealing) fn find_droppable_data_blocking(core: &ShardCore) 
     find_removed_data_still_in_segments(core, &set, &layout)
 }
 
-/// Whether a segment of this replica still holds erased data. Data that a planned compaction will drop counts as
+/// Whether a segment of this replica still holds erased users' data. Data that a planned compaction will drop counts as
 /// present until that compaction has run. This function reads files.
 pub(in crate::shard::sealing) fn segments_hold_erased_data(core: &ShardCore) -> Result<bool> {
     let (set, layout) = segments_and_layout(core);

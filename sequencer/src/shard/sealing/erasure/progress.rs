@@ -49,8 +49,8 @@ impl ErasureProgress {
         self.0.lock().stage
     }
 
-    /// Resets the progress after another replica's segments were installed, because they may hold data that was already
-    /// dropped here.
+    /// Resets the erasure's progress after another replica's segments were installed, because they may hold data that
+    /// this replica had already dropped.
     pub(crate) fn reset_after_install(&self) {
         let mut known = self.0.lock();
         known.clean_upto = LogIndex(0);

@@ -17,7 +17,7 @@ use logstore::id::UserId;
 
 use super::entry::{Entry, split_into_batches};
 
-/// The result of checking a file.
+/// The result of validating a file of accounts to import.
 #[derive(Default)]
 pub(super) struct ImportPlan<'a> {
     /// The accounts to import, each with its id if it exists.
@@ -115,7 +115,7 @@ async fn check_batch_on_server(
         answer.users.into_iter().map(|user| (user.position, Ok(user))).collect();
     for refused in answer.refusals {
         let refusal = Refusal::from(refused.error.unwrap_or_default());
-        // A temporary refusal does not mean that the account is invalid.
+        // Treat a temporary refusal separately, because it does not mean that the account is invalid.
         if refusal.is_of_the_moment() {
             return Err(Error::Refused(refusal));
         }

@@ -128,7 +128,7 @@ fn csv_reader(text: &str, delimiter: u8) -> Reader<&[u8]> {
 /// The cells without the spaces around them.
 fn trimmed_cells(record: &StringRecord) -> Vec<String> {
     let tidy = |cell: &str| {
-        // The parser does not recognize a quote that follows a space.
+        // Strip the quotes here, because the CSV parser does not recognize a quote that follows a space.
         let quoted = cell.trim().strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
         quoted.filter(|_| cell.starts_with(' ')).unwrap_or(cell).trim().to_owned()
     };

@@ -16,9 +16,9 @@ use crate::cli::diagnostics::local_node::LocalNode;
 const SYNCS_MAX: usize = 100;
 const SYNC_TEST_TIME_MAX: Duration = Duration::from_secs(2);
 const SYNC_BLOCK_BYTES: usize = 4096;
-/// Every message waits for an fsync, so a median above this is noticeable.
+/// The highest acceptable median fsync time. Every message waits for an fsync, so users notice anything slower.
 const SYNC_MEDIAN_MAX: Duration = Duration::from_millis(10);
-/// Compaction needs free space to rewrite segments.
+/// The minimum share of free disk space, in percent. Compaction needs free space to rewrite segments.
 const FREE_PERCENT_MIN: u64 = 10;
 
 /// Checks the data directory, its disk's free space, and the time of an fsync.

@@ -34,7 +34,7 @@ pub struct Member {
     pub place: ConnectionState,
     /// Whether the socket is being polled for writability. That is the case while output is waiting to be written.
     pub watching_writes: bool,
-    /// Whether the member has a cursor from an earlier connection.
+    /// Whether this simulated client is reconnecting, and so has a sync cursor from an earlier connection.
     pub returns: bool,
     /// The session cursor: the client's sync position in each shard, as (shard slot, position).
     steps: Vec<(u32, u64)>,

@@ -49,7 +49,7 @@ pub enum WorkerCommand {
     StopReading,
     /// The senders are starting. Measure deliveries during the given time window.
     Begin(Window),
-    /// Sending has ended. Report once every member has this many records.
+    /// Sending has ended. The worker must report once each of its clients has received this many records.
     Finish(u64),
 }
 

@@ -84,7 +84,7 @@ impl Stalled {
         Ok(Stalled { _crowd: crowd, members, resident_bytes, before })
     }
 
-    /// Builds the report. `after` is the run of the load during which the members were stalled.
+    /// Builds the report. `after` is the benchmark round during which the stalled members were not reading.
     pub fn report(self, after: &Round) -> StalledReport {
         let Stalled { members, resident_bytes, before: (receive_before_ms, faults), .. } = self;
         let ratio = after.receive_ms().p99 / receive_before_ms.p99;

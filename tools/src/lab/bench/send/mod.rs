@@ -64,7 +64,7 @@ pub struct OpenLoop {
     pub warmup: f64,
     /// Number of two-member conversations.
     pub conversations: usize,
-    /// Texts are drawn from this file.
+    /// The chat file from which the texts of messages are taken.
     pub texts: Option<PathBuf>,
 }
 

@@ -78,7 +78,7 @@ impl Window {
 /// A command from the sender process to the receiver process, sent as one JSON line.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ReceiverCommand {
-    /// Sending starts. Measure during this window.
+    /// Sending has started. The receiver must measure during the given window.
     Begin(Window),
     /// Asks the receiver to report the latency of every message, in addition to the percentiles.
     KeepEach,

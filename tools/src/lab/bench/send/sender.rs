@@ -29,7 +29,8 @@ use crate::lab::load::wire::{Link, SendAck, decode, error_of};
 /// Skew of the distribution of messages over conversations: the busiest of 1,000 conversations gets one message in
 /// nine.
 const ZIPF_EXPONENT: f64 = 0.9;
-/// Timeout for opening one connection. `HELLO_TIMEOUT` is for all connections to complete their `hello` handshake.
+/// Timeout for opening one connection. In contrast, `HELLO_TIMEOUT` limits the time for all connections to complete
+/// their `hello` handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const HELLO_TIMEOUT: Duration = Duration::from_secs(60);
 /// After sending ends, stop waiting for acks once none has arrived for this long.

@@ -1,4 +1,5 @@
-//! Check 7, no phantom: every record was sent to this conversation before anyone saw it, and was not refused.
+//! Check 7, no phantom records: every observed record was sent to this conversation before anyone saw it, and was not
+//! refused.
 
 use crate::lab::torture::conversation_history::{ConversationHistory, Observation};
 use crate::lab::torture::finding::{Finding, Findings, Id, PhantomReason};

@@ -29,7 +29,7 @@ impl LoadBalancer {
         Ok(LoadBalancer { ports, _forwarding: forwarding })
     }
 
-    /// Returns the addresses of the ports, in the order of their targets.
+    /// Returns the load balancer's listen addresses, in the order of the targets that they forward to.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.ports.iter().map(|(address, _)| *address).collect()
     }

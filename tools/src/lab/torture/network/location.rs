@@ -20,7 +20,7 @@ pub struct Location {
 
 /// The processes to start, each with its network location.
 pub struct Placement {
-    /// The nodes, in order.
+    /// The nodes to start, in order, each with its network location.
     pub nodes: Vec<(ClusterChild, Location)>,
     /// Standalone gateways, numbered after the nodes.
     pub gateways: Vec<(GatewayChild, Location)>,

@@ -40,7 +40,7 @@ pub enum Kind {
 
 /// All links between nodes, and from standalone gateways to nodes. Dropping the network closes the links.
 pub enum Network {
-    /// Partitions by dropping packets.
+    /// A network of Linux network namespaces, which creates partitions by dropping packets.
     Namespaces(Namespaces),
     /// Simulates a partition with a proxy that stops forwarding bytes.
     Proxy(LinkProxy),

@@ -78,7 +78,7 @@ pub struct StillBehind {
     pub to: SeqId,
 }
 
-/// A device's receive state.
+/// A device's state for receiving records, which it delivers in order and without duplicates.
 pub struct Inbox {
     backlog: Backlog,
     user: UserId,
@@ -386,8 +386,8 @@ impl Inbox {
         let room = self.held < self.held_max;
         let Some(gap) = self.conversations.get_mut(&conversation).and_then(|state| state.gap.as_mut()) else { return };
         if !room {
-            // The conversation's latest seq_id is already stored, so the history read for the gap will fetch the
-            // records dropped here.
+            // Dropping the buffered records is safe: the conversation's latest seq_id is already stored, so the history
+            // read that fills the gap will fetch them again.
             self.held -= gap.held.len();
             gap.held.clear();
         } else if gap.held.insert(record.seq_id.0, record).is_none() {

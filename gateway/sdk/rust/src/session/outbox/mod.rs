@@ -169,7 +169,7 @@ impl<T> Outbox<T> {
         self.resume_at_ms = 0;
     }
 
-    /// Abandons all messages and returns the values supplied with them.
+    /// Abandons all queued messages, and returns the values that the caller attached to them.
     pub fn abandon(&mut self) -> Vec<T> {
         self.disconnected();
         self.to_resend.drain(..).chain(self.waiting.drain(..)).map(|entry| entry.owner).collect()

@@ -47,7 +47,7 @@ pub struct Updates {
     receiver: mpsc::Receiver<Result<Update, StoreError>>,
 }
 
-/// A change that is already in the store.
+/// Notifies the application of a change that has already been written to the local store.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 #[expect(clippy::large_enum_variant, reason = "nearly all updates are events, the large variant")]

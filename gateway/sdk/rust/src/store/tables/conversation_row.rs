@@ -91,7 +91,7 @@ impl ConversationRow {
         if self.highest == SeqId(0) {
             self.oldest = record.seq_id;
         }
-        // The user's own message needs no delivery receipt.
+        // The user's own message needs no delivery receipt, so mark it as delivered at once.
         if record.sender == user && self.state.delivered == self.highest {
             self.state.delivered = record.seq_id;
         }

@@ -1,4 +1,4 @@
-//! The tables `contacts` and `profiles`, and the names that they give to users and conversations.
+//! The tables `contacts` and `profiles`, and the display names of users and conversations that are derived from them.
 
 use skein_ids::UserId;
 use skein_protocol::proto;

@@ -107,8 +107,8 @@ impl Tables<'_> {
         self.execute(sql, (record.conversation.to_bytes(), record.client_msg_id.0.to_be_bytes()))
     }
 
-    /// Removes acknowledged messages from the send queue if their conversation has already reached their seq_id. Their
-    /// records will never arrive.
+    /// Removes an acknowledged message from the send queue if the stored conversation has already reached the message's
+    /// seq_id. The record of such a message will never arrive.
     pub(super) fn dequeue_acked_behind_latest_seq(&self) -> Result<(), StoreError> {
         self.execute(
             "DELETE FROM queue WHERE seq_id IS NOT NULL \

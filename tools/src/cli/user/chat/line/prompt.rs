@@ -65,7 +65,7 @@ impl Prompt {
         Ok(())
     }
 
-    /// Takes the editor's text, and leaves a copy of it on the screen.
+    /// Empties the editor and returns its text. A copy of the text stays on the screen.
     fn submit(&mut self) -> io::Result<String> {
         let mut rows = self.editor.lay_out(text_width(), usize::MAX).rows;
         rows.pop_if(|row| row.is_empty());

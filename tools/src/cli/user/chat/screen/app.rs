@@ -63,7 +63,7 @@ pub enum Status {
     Stopped(String),
 }
 
-/// A conversation, with the texts that represent it in a list.
+/// A conversation, with the texts that the conversation list shows for it.
 pub struct Entry {
     pub state: Conversation,
     pub title: String,
@@ -207,7 +207,7 @@ impl App {
         self.open_conversation(self.entries[index.cast_unsigned()].state.conversation)
     }
 
-    /// Keeps the editor's text as the open conversation's draft, and puts `replacement` in the editor.
+    /// Saves the editor's text as the open conversation's draft, and puts `replacement` in the editor.
     pub fn set_draft_aside(&mut self, replacement: String) {
         let draft = self.editor.replace(replacement);
         if let Some(conversation) = self.open_id().filter(|_| !draft.is_empty()) {

@@ -50,7 +50,7 @@ impl App {
         }
     }
 
-    /// Starts the action that a key stands for on the selected message.
+    /// Starts the action that is bound to `key`, on the selected message.
     pub fn act_on_selection(&mut self, key: KeyCode) -> Result<(), StoreError> {
         let Some(record) = self.selected_message()? else {
             self.show_error("only a message can be replied to or changed");

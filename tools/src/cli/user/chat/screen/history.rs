@@ -34,7 +34,7 @@ pub struct History {
     needs_older: bool,
 }
 
-/// One row of one record.
+/// A position in the message history: one screen row of one record.
 #[derive(Clone, Copy)]
 struct Anchor {
     seq: SeqId,
@@ -101,8 +101,8 @@ impl History {
         self.select(Some(seq));
     }
 
-    /// Selects the previous record if `step` is negative, and otherwise the next. A selection begins at the bottom of
-    /// the screen, and ends after the newest record.
+    /// Selects the previous record if `step` is negative, and otherwise the next. If nothing is selected, selection
+    /// starts at the bottom of the screen. Moving past the newest record clears the selection.
     pub fn move_selection(&mut self, store: &Store, step: isize) -> Result<(), StoreError> {
         let page = match self.selected {
             Some(seq) if step < 0 => Page::Before(seq),

@@ -19,7 +19,7 @@ const WHEEL_ROWS: isize = 3;
 /// The number of rows or choices by which Page Up and Page Down move in an overlay.
 const OVERLAY_PAGE_STEP: isize = 10;
 
-/// An effect that an event asks for.
+/// An action that an input event requests.
 #[derive(Debug, PartialEq)]
 pub enum Action {
     Quit,

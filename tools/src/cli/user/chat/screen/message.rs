@@ -1,4 +1,4 @@
-//! Turns records into words, and into the rows of the history.
+//! Turns records into readable text, and into the screen rows of the message history.
 //!
 //! Invariants: [`Describer`] returns users' text as it is, and [`RowWriter`] makes it printable. Content is indented,
 //! so a message cannot imitate another sender's heading.
@@ -118,7 +118,7 @@ impl<'a> RowWriter<'a> {
         record.sender == self.user && !is_announcement(record) && !record.removed
     }
 
-    /// Writes a muted line across the history, with a label in its middle.
+    /// Writes a dimmed horizontal line across the message history, with a label in its middle.
     pub fn write_divider(&mut self, label: &str) {
         self.write_styled_divider(label, MUTED);
     }
@@ -136,7 +136,7 @@ impl<'a> RowWriter<'a> {
         }
     }
 
-    /// Writes a record. With `shows_receipt`, it is followed by how far it has reached its recipients.
+    /// Writes a record. With `shows_receipt`, it is followed by its delivery and read status.
     pub fn write_record(&mut self, record: &Record, is_selected: bool, shows_receipt: bool) -> Result<(), StoreError> {
         self.is_selected = is_selected;
         if is_announcement(record) {

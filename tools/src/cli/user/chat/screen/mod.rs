@@ -3,7 +3,8 @@
 //! [`app`] holds the state. [`input`] turns events into changes of that state and into actions, which this module
 //! carries out. [`view`] draws the state.
 //!
-//! Invariants: the event loop never waits for the server. A message leaves the editor only for the store's send queue.
+//! Invariants: the event loop never waits for the server. A submitted message is removed from the editor only by moving
+//! it to the store's send queue.
 
 use std::io::{self, Stdout};
 use std::time::Duration;
@@ -200,7 +201,7 @@ impl Screen {
         Ok(())
     }
 
-    /// Draws a frame, and starts the work that follows from what the frame shows.
+    /// Redraws the screen, then starts any work that depends on what is now visible.
     async fn draw(&mut self) -> Result<(), Failure> {
         self.draw_at = None;
         let mut result = Ok(());

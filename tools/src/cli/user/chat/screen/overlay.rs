@@ -44,7 +44,7 @@ pub struct Choice {
     destination: Destination,
 }
 
-/// Where a choice leads.
+/// What a picker opens when one of its choices is confirmed.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Destination {
     Conversation(ConversationId),
@@ -82,7 +82,7 @@ impl Picker {
         Picker { kind, query, choices: Vec::new(), selected: 0 }
     }
 
-    /// Returns where the selected choice leads.
+    /// Returns the destination of the selected choice: what the picker opens if that choice is confirmed.
     pub fn destination(&self) -> Option<&Destination> {
         self.choices.get(self.selected).map(|choice| &choice.destination)
     }

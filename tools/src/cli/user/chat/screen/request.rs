@@ -1,6 +1,7 @@
-//! The requests that the user makes of the server. Each runs in its own task, and fails at once while offline.
+//! The requests that the user sends to the server. Each runs in its own task, and fails at once while offline.
 //!
-//! A request does not change the screen's messages itself: its effects reach the store as the session's events.
+//! A request does not directly change the messages on the screen. Its results arrive as session events, which update
+//! the local store.
 
 use std::time::Duration;
 

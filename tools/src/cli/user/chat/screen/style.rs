@@ -5,9 +5,9 @@
 use logstore::id::UserId;
 use ratatui_core::style::{Color, Modifier, Style};
 
-/// Times, previews, hints and borders.
+/// The dimmed style, for times, previews, hints and borders.
 pub const MUTED: Style = Style::new().add_modifier(Modifier::DIM);
-/// Titles, and conversations with unread messages.
+/// The bold style, for titles and for conversations with unread messages.
 pub const STRONG: Style = Style::new().add_modifier(Modifier::BOLD);
 /// The selection, the prompt and unread counts.
 pub const ACCENT: Style = STRONG.fg(Color::Cyan);

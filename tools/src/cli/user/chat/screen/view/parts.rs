@@ -29,7 +29,7 @@ pub fn draw_header(frame: &mut Frame<'_>, area: Rect, title: Span<'_>, note: Spa
     Rect { y: area.y + height, height: area.height - height, ..area }
 }
 
-/// Draws a sentence that stands in for missing content.
+/// Draws a placeholder sentence in an area that has no content to show.
 pub fn draw_placeholder(frame: &mut Frame<'_>, area: Rect, text: &str) {
     let area = area.inner(Margin::new(1, area.height.saturating_sub(1) / 2));
     draw_lines(frame, area, [Line::styled(truncate(text, area.width.into()), MUTED).centered()]);
