@@ -2,8 +2,8 @@
 //!
 //! The record header is all that logstore knows about a record's content.
 //!
-//! Invariants: within a conversation, `seq` is contiguous from 1. `ordinal` never decreases, and increases by one for
-//! exactly those records that count as unread. `body` points at bytes that never change.
+//! Invariants: within a conversation, `seq` is contiguous from 1. The running message count `ordinal` never decreases,
+//! and increases by one for exactly those records that count as unread. `body` points at bytes that never change.
 
 pub use skein_ids::RecordKind;
 

@@ -63,7 +63,8 @@ impl Slot {
 impl UnreadCountEffect {
     fn from_head(head: &RecordHead) -> UnreadCountEffect {
         match head.kind {
-            // The edited message may now mention somebody.
+            // The effect of an edit is unknown until its entry is read, because the edited message may now mention
+            // somebody.
             RecordKind::EDIT => UnreadCountEffect::Unknown,
             kind if !kind.is_countable() => UnreadCountEffect::Nothing,
             kind if kind.has_extras() || head.body == BodyPlace::Removed => UnreadCountEffect::Unknown,

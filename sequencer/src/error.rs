@@ -97,7 +97,7 @@ pub enum Error {
     Twin {
         /// The node id that this process and another running process both use.
         node: NodeId,
-        /// The address at which peers reach the other process.
+        /// The address at which peers reach the other process that is running as this node.
         address: String,
     },
     /// A cluster node's journal is empty, although the node has had replicas. It must join the cluster again.

@@ -1,7 +1,8 @@
 //! Splits a text into lines of bounded length.
 //!
-//! Invariants: a line is returned without its line ending and without a byte order mark, which can start any line of
-//! concatenated files. The last line needs no line ending. Nothing is read beyond the line that is returned.
+//! Invariants: a line is returned without its line ending and without a byte order mark. When files are concatenated,
+//! such a mark can appear at the start of any line. The last line needs no line ending. Nothing is read beyond the line
+//! that is returned.
 
 use std::io::{self, BufRead, ErrorKind};
 

@@ -246,7 +246,7 @@ pub(super) fn is_group(id: ConversationId) -> bool {
 /// The records of a conversation that come after a device's cursor and have not been moved to segment files yet.
 struct Backlog {
     first: Option<SeqId>,
-    /// Whether older records, already moved to segment files, may also come after the cursor.
+    /// Whether the records after the cursor may include older ones that have already been moved to segment files.
     also_sealed: bool,
     /// Tracks what has been removed from the conversation.
     upkeep: Option<Arc<Upkeep>>,

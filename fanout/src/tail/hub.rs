@@ -159,7 +159,8 @@ impl Hub {
         }
     }
 
-    /// Merges in the subscribers of another hub of this shard. Both hubs must have dispatched up to the same log entry.
+    /// Merges in the subscribers of another hub (subscriber registry) of this shard. Both hubs must have dispatched up
+    /// to the same log entry.
     pub fn take_in(&mut self, other: Hub) {
         self.audience.take_in(other.audience);
     }
@@ -197,7 +198,7 @@ impl Hub {
         listeners
     }
 
-    /// The connections of those of a group's members who satisfy `is_wanted`, by gateway.
+    /// Returns the connections of the group members who satisfy `is_wanted`, grouped by gateway.
     pub(super) fn listeners_where(
         &self,
         group: ConversationId,

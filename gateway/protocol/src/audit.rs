@@ -21,14 +21,15 @@ const NAME_FIELDS: [(&str, &str); 6] = [
     ("RevokeServiceKey", "name"),
     ("SetWebhook", "name"),
 ];
-/// The response fields that identify an object which the request created or gave only by name.
+/// The response fields that hold the id of an object that the request created, or that the request referred to only by
+/// name.
 const RESULT_ID_FIELDS: [&str; 3] = ["user", "export", "broadcast"];
 /// The recorded value of a field whose content must not be stored.
 const OMITTED: &str = "(omitted)";
 /// The most details of an entry, and the most values of a detail. Together they keep an entry small.
 const DETAILS_MAX: usize = 12;
 const VALUES_MAX: usize = 8;
-/// The length of the longest name that is recorded.
+/// Maximum length in bytes of a name that is recorded in the audit log.
 const NAME_BYTES_MAX: usize = 64;
 
 /// How the audit log treats an administrator's or a service key's request for an operation.

@@ -732,7 +732,7 @@ operations! {
             refuses TooLong,
             limits user_query_bytes page_users,
             handler service::user::list;
-        /// Does what `user.find` does, for an operator.
+        /// Searches for users like `user.find`, but on behalf of an operator.
         AdminFindUsers = 963, "admin.find_users", FindUsers => FoundUsers, Admin, Reads,
             refuses TooMany,
             limits find_users,
@@ -750,7 +750,7 @@ operations! {
         ListGroups = 966, "admin.list_groups", ListGroups => GroupList, Admin, Reads,
             limits operator_page,
             handler operator::directory::list_groups;
-        /// Does what `group.members` does, for an operator.
+        /// Lists a group's members like `group.members`, but on behalf of an operator.
         AdminListMembers = 967, "admin.list_members", ListMembers => MemberList, Admin, Reads,
             refuses NoSuchConversation,
             limits page_members,

@@ -28,7 +28,8 @@ impl Core for LocalCore {
         self.sequencer.shards().iter().map(|shard| shard.id()).collect()
     }
 
-    /// False, because a gateway in the same process has the same keys as the core node and verifies tokens itself.
+    /// Always false, because a gateway in the same process has the same keys as the core node and verifies tokens
+    /// itself.
     fn verifies_tokens(&self) -> bool {
         false
     }

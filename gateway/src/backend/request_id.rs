@@ -81,7 +81,8 @@ impl fmt::Display for RequestId {
     }
 }
 
-/// Only internal errors concern the operator. Other refusals concern the client.
+/// Logs internal errors at error level, because the operator must see them. Other outcomes matter only to the client,
+/// and are logged at debug level.
 fn log_outcome(error: Option<&RequestError>) {
     match error {
         Some(fault) if fault.code == Code::Internal => tracing::error!(%fault, "request failed"),

@@ -25,7 +25,7 @@ mod enabled {
     /// Makes a new span the child of the span that `traceparent` names. An empty or invalid value starts a new trace.
     pub(crate) fn set_parent(span: &Span, traceparent: &str) {
         let headers = HashMap::from([(HEADER.to_owned(), traceparent.to_owned())]);
-        // This fails only if the process exports no traces.
+        // Ignore the error: setting the parent span fails only if the process exports no traces.
         let _ = span.set_parent(TraceContextPropagator::new().extract(&headers));
     }
 }

@@ -29,7 +29,8 @@ impl Default for IpConfConfig {
 }
 
 impl IpConfConfig {
-    /// Maximum length of an advertised address. Bounded because every process stores those of all gateways.
+    /// Maximum length of an advertised address. It is limited because every process stores the addresses of all
+    /// gateways.
     pub(crate) const ADDRESS_BYTES_MAX: usize = 256;
     /// Maximum number of networks. Bounded because every request searches those of all gateways.
     pub(crate) const NETWORKS_MAX: usize = 32;

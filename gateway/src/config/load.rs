@@ -30,7 +30,7 @@ pub struct Sources {
     pub file: Option<PathBuf>,
     /// Environment variables. Those without the `SKEIN_` prefix are ignored.
     pub environment: Vec<(String, String)>,
-    /// Flags as (key, value): `("journal.file_bytes", "64MiB")`.
+    /// Command-line overrides as (key, value) pairs, such as `("journal.file_bytes", "64MiB")`.
     pub flags: Vec<(String, String)>,
 }
 
@@ -60,7 +60,7 @@ pub enum ConfigError {
         key: String,
         /// Where the key was set: the file, environment variable or flag.
         origin: String,
-        /// A similar known key.
+        /// A known configuration key with a similar spelling, to suggest to the user.
         nearest: Option<String>,
     },
     /// The value is invalid.

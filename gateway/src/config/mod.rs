@@ -229,7 +229,7 @@ pub struct JournalConfig {
     pub file_bytes: Size,
     /// Maximum size of a block (one group commit).
     pub block_bytes_max: Size,
-    /// Number of files preallocated ahead of the active one.
+    /// Number of journal files that are preallocated ahead of the one being written.
     pub reserve_files: usize,
     /// When more journal files than this are in use, the entries still needed from the oldest file are copied to the
     /// newest, so that the oldest can be recycled.

@@ -309,7 +309,8 @@ fn partial_path(media: MediaId) -> String {
     format!("{INCOMING_DIR}/{}", media_file_name(media))
 }
 
-/// The file's subdirectory. There are 256, so that none grows large.
+/// The subdirectory that holds a media file. Files are spread over 256 subdirectories, so that no directory grows
+/// large.
 fn subdirectory(media: MediaId) -> String {
     format!("{COMPLETED_DIR}/{:02x}", media.0 as u8)
 }

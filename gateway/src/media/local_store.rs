@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //!
-//! - A file is stored on the node where its upload was requested. Once that node is removed, its heir has the file.
+//! - A file is stored on the node where its upload was requested. Once that node is removed, the node chosen as its
+//!   successor has the file.
 //! - Any node can sign URLs for any other, because they share the key.
 //! - No URL is signed for a node that is known to be unreachable.
 
@@ -30,7 +31,7 @@ pub(crate) enum Address {
     Unadvertised,
     /// The node is not responding to the other nodes of the cluster.
     Away,
-    /// The node was removed, and this node is the heir of its files.
+    /// The node was removed, and this node has taken over its files.
     Inherited,
     /// The node was removed from the cluster, and no other node took over its media files.
     GivenUp,
@@ -44,7 +45,7 @@ pub(crate) struct LocalStore {
     pub(crate) directory: Arc<Directory>,
     pub(crate) key: UrlKey,
     node: NodeId,
-    /// The base URL at which clients reach this node's HTTP port, if it has one.
+    /// The base URL at which clients reach this node's HTTP port, if the node has such a URL.
     here: Address,
     /// Looks up other nodes' addresses. `None` if the node is not part of a cluster.
     others: Option<NodeAddressLookup>,

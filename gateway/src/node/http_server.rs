@@ -89,7 +89,7 @@ impl HttpServer {
 
     pub(super) async fn close(mut self) {
         self.stop.cancel();
-        // A metrics scraper that reads slowly must not delay shutdown.
+        // Wait at most a second, so that a metrics scraper that reads slowly cannot delay shutdown.
         if tokio::time::timeout(Duration::from_secs(1), &mut self.serving).await.is_err() {
             // Abort the server task, so that the port is free when this function returns.
             self.serving.abort();

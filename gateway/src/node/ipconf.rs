@@ -13,7 +13,8 @@ use crate::backend::remote::{RemoteCore, UpstreamCoreNode};
 use crate::config::{Config, RoleName};
 use crate::edge::session::Gateway;
 
-/// Starts IPConf in a process with the core role. `listen` is the address of the client port.
+/// Starts IPConf (the service that tells clients which gateway to use) in a process with the core role. `listen` is the
+/// address of the client port.
 pub(super) fn start_on_node(
     config: &Config,
     listen: SocketAddr,
@@ -79,7 +80,8 @@ fn configured_or(configured: &str, derived: Option<String>) -> String {
     if configured.is_empty() { derived.unwrap_or_default() } else { configured.to_owned() }
 }
 
-/// The `host:port` of a listener. A wildcard address names no host, so the host that the client asked is used instead.
+/// The `host:port` at which clients can reach a listener. If it listens on a wildcard address, the host from the
+/// client's request is used.
 fn reachable_address(listener: SocketAddr, requested_host: Option<&str>) -> Option<String> {
     if listener.ip().is_unspecified() {
         requested_host.map(|host| format!("{host}:{}", listener.port()))

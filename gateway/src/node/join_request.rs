@@ -1,4 +1,4 @@
-//! Asks the nodes of a cluster to admit this node, until one of them answers.
+//! Sends this node's join request to the nodes of a cluster, until one of them answers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,7 +63,8 @@ impl JoinClient {
         }
     }
 
-    /// Sends the request to each address. Returns the first admission, or the reason why each node gave none.
+    /// Sends the join request to each address. Returns the first response that admits this node, or else each node's
+    /// reason for not admitting it.
     async fn ask_each_node(&self) -> Result<Result<Joined, String>, StartError> {
         let (mut reasons, mut refusals) = (Vec::new(), 0);
         for address in &self.addresses {

@@ -88,7 +88,8 @@ impl Survivor {
         Ok(nodes.into_iter().filter(|one| one.node != identity.node && is_listening(&one.address)).collect())
     }
 
-    /// Rehearses the recovery in memory, and reports where the logs end and what would be repaired. Reads files.
+    /// Simulates the recovery in memory without changing any file. Reports where the logs end and what would be
+    /// repaired. Reads from disk.
     pub fn inspect(&self) -> Result<SurvivorReport, StartError> {
         let dir = &self.config.data_dir;
         survivor::inspect(&logstore::io::read_only(dir)).map_err(|error| {
@@ -97,8 +98,8 @@ impl Survivor {
         })
     }
 
-    /// Makes this node the only node of a new cluster, with the same node id. Whatever only the other nodes had is
-    /// lost. Call [`Survivor::inspect`] first, because a failure leaves a directory in which no node starts.
+    /// Makes this node the only node of a new cluster, with the same node id. Any data that only the other nodes had is
+    /// lost. Call [`Survivor::inspect`] first, because a failed recovery leaves a directory in which no node can start.
     pub fn recover(self, now: &str) -> Result<ClusterFile, StartError> {
         let Survivor { config, held } = self;
         let old = held.identity().clone();

@@ -17,8 +17,8 @@ use crate::config::Config;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Describes how the configuration contradicts the data directory's list of nodes, if it does and the node
-/// cannot resolve that by announcing a new address.
+/// If the configured peer address contradicts the node list in the data directory, describes the mismatch. Returns
+/// `None` if there is none, or if the node can resolve it by announcing a new address.
 pub fn peer_address_mismatch(config: &Config) -> Option<String> {
     let recorded = recorded_address(config).filter(|recorded| recorded.has_peers)?;
     describe_mismatch(config, &recorded.address).filter(|_| new_address(config).is_none())

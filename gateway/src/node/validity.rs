@@ -14,7 +14,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 /// while renewal works.
 const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(28 * DAY.as_secs());
 
-/// The period in which the certificates of a file are valid.
+/// The period in which the certificates in a file are valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Validity {
     /// The configuration key that holds the certificate file's path.
@@ -34,7 +34,7 @@ pub struct CertificateReport {
     pub key: &'static str,
     /// When the certificate expires.
     pub expires: SystemTime,
-    /// Whether peers accept the certificate now.
+    /// Whether the certificate is within its validity period, so that peers accept it now.
     pub is_valid: bool,
     /// The problem, if the certificate is not valid or expires soon.
     pub warning: Option<String>,

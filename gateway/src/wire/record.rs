@@ -267,7 +267,7 @@ fn encoded_len(head: &RecordHead, content: &[u8], fields: &KindFields) -> usize 
         + if content.is_empty() { 0 } else { length_delimited_field_len(content.len()) }
         + varint_len(u64::from(head.body == BodyPlace::Removed))
         + fields.encoded_len()
-        // The `expires_at` field has a two-byte protobuf key.
+        // Add one more byte for `expires_at`, because that field has a two-byte protobuf key.
         + if head.expires == TimeMs(0) { 0 } else { 1 + varint_len(head.expires.0) }
 }
 

@@ -20,8 +20,8 @@ macro_rules! number {
 }
 
 number! {
-    /// Identifies a shard: a Raft group that owns a set of buckets. 12 bits of it go into every [`ServerMsgId`]. Never
-    /// reused.
+    /// Identifies a shard: a Raft group that owns a set of hash buckets. Every [`ServerMsgId`] includes 12 bits of the
+    /// shard id. Shard ids are never reused.
     ShardId(u16)
 }
 
@@ -198,7 +198,7 @@ impl MediaId {
 }
 
 impl ServerMsgId {
-    /// 2025-01-01T00:00:00Z: where the 41 bits of milliseconds begin (they last until 2094).
+    /// The epoch of the 41-bit millisecond timestamp in ids: 2025-01-01T00:00:00Z. The 41 bits last until 2094.
     pub const EPOCH_MS: u64 = 1_735_689_600_000;
 
     /// Packs a timestamp, a shard and a counter into an id. `counter` must be below 1024 and `shard` below 4096.

@@ -33,7 +33,7 @@ impl RecordKind {
     /// A flag bit in the kind. It is set if the message body begins with metadata (`Extras`), such as mentions or a
     /// quote.
     pub const EXTRAS: u8 = 0x40;
-    /// The lowest kind of the range whose records do not count as unread messages.
+    /// The lowest record kind in the range of kinds that do not count as unread messages.
     pub const FIRST_UNCOUNTED: u8 = 128;
     /// Members joined or left. The shard generates the body when it applies the command.
     pub const MEMBERSHIP: RecordKind = RecordKind(128);

@@ -42,8 +42,8 @@ impl WriterGuard {
         self.shared.work.wake();
         let Some(thread) = self.thread.lock().take() else { return };
         if thread.thread().id() == std::thread::current().id() {
-            // A completion callback on the writer thread dropped the last handle. The writer exits by itself when the
-            // callback returns.
+            // This is the writer thread itself, where a completion callback dropped the last handle. Do not join the
+            // thread: it exits by itself when the callback returns.
             return;
         }
         // A writer panic has already been reported through `on_fatal`.

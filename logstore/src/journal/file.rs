@@ -115,8 +115,8 @@ pub(crate) fn in_preparation_file_path(number: u32) -> String {
     format!("{DIRECTORY}/{number:010}.preparing")
 }
 
-/// The path under which a file with corrupt entries is kept for repair. Its readable live entries have been copied to
-/// newer files.
+/// The path under which a journal file with corrupt entries is kept for repair. The entries in it that are readable and
+/// still needed have been copied to newer files.
 pub(crate) fn quarantined_file_path(number: u32) -> String {
     format!("{DIRECTORY}/{number:010}.rotten")
 }

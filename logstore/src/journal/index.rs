@@ -71,7 +71,7 @@ pub(crate) struct EntryIndex {
 }
 
 impl EntryIndex {
-    /// The range of log indexes that this index covers.
+    /// The range of Raft log indexes whose entry locations are stored here.
     pub fn range(&self) -> Range<LogIndex> {
         LogIndex(self.first)..LogIndex(self.first + self.locations.len() as u64)
     }

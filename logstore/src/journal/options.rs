@@ -21,7 +21,7 @@ pub struct JournalOptions {
     /// The maximum number of journal files in use. Above it, the entries that are still needed are copied from the
     /// oldest file to the newest. The lowest valid setting is 1, which is just the file being written.
     pub held_files_max: usize,
-    /// Bytes of recent entries kept in memory, all shards together.
+    /// Bytes of recent entries kept in memory, in total across all shards.
     pub tail_cache_bytes: usize,
     /// Maximum bytes queued for the writer.
     pub queue_bytes_max: usize,

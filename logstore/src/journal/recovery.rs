@@ -86,8 +86,8 @@ pub(crate) fn recover(disk: &dyn Disk, file_bytes: u64) -> Result<RecoveredJourn
         keep_or_remove_empty_file(disk, &mut files, candidate.ready, file_bytes, newest)?;
     }
     let shards = replay.finish(&aside)?;
-    // The corrupt files that were kept for repair are no longer needed: the entries that only they held have been
-    // purged.
+    // Remove the corrupt files that were kept for repair. They are no longer needed, because the entries that only they
+    // held have been purged.
     remove_leftovers(disk, &aside.iter().map(SetAside::path).collect::<Vec<_>>())?;
     Ok(RecoveredJournal { shards, files, tail, journal })
 }
@@ -303,7 +303,8 @@ pub(super) struct SetAside {
 }
 
 impl SetAside {
-    /// Finds where the file is corrupt. Unlike a regular journal file, it need not have a valid header.
+    /// Finds the offset at which a quarantined journal file is corrupt. Unlike a regular journal file, it need not have
+    /// a valid header.
     pub(super) fn locate_corruption(disk: &dyn Disk, number: u32) -> Result<SetAside> {
         let Ok(ready) = open_with_header_at(disk, number, file::quarantined_file_path(number)) else {
             return Ok(SetAside { number, offset: 0 });

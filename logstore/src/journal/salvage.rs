@@ -94,7 +94,7 @@ struct Salvage {
     has_begun: bool,
 }
 
-/// Whether a shard's next frames can be trusted to continue its log.
+/// Whether a shard's next journal frames can be trusted to follow on from the entries recovered so far, with no gap.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum LogContinuity {
     #[default]
@@ -297,7 +297,8 @@ impl SalvagedShard<'_> {
     }
 }
 
-/// Returns a shard's intact state, and whether all its entries from before the oldest file are present.
+/// Returns a shard's intact state, and whether the shard still has all the entries that it wrote before the oldest
+/// remaining journal file.
 fn finish_shard(mut replayed: ReplayedShard) -> (ShardState, bool) {
     let gone = replayed.before_oldest.missing();
     if let Some(gone) = &gone {

@@ -111,7 +111,8 @@ impl State {
         Ok(state.round)
     }
 
-    /// Evicts synced entries while the cache exceeds `bytes_max`. Drop the result after releasing the lock.
+    /// Evicts synced entries while the cache exceeds `bytes_max`, and returns them. The caller should drop them only
+    /// after releasing the lock.
     #[must_use]
     pub fn evict(&mut self, bytes_max: usize) -> Vec<Entry> {
         let State { cache, shards, .. } = self;

@@ -103,7 +103,7 @@ impl BlockCache {
         self.blocks.set_capacity(bytes);
     }
 
-    /// The statistics so far.
+    /// Returns the block cache's statistics so far.
     pub fn figures(&self) -> CacheStats {
         let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         CacheStats {

@@ -19,7 +19,7 @@ use super::varint::{self, Cursor};
 
 /// The longest key of a state row.
 pub const KEY_BYTES_MAX: usize = 4096;
-/// The largest value of a state row.
+/// Maximum size of a state row's value.
 pub const VALUE_BYTES_MAX: usize = 16 << 20;
 
 /// A key-value row of the shard's state, as it was at the end of a segment.

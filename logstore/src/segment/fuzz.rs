@@ -5,8 +5,9 @@ use super::footer::Footer;
 use super::format::{FOOTER_BYTES, HEADER_BYTES, Section, Span, u32_at};
 use super::output::section_crc;
 
-/// Recomputes a segment file's checksums, which a fuzzer cannot guess, so that its changes reach the parsers behind
-/// them. Stops at the first part that cannot be located. A valid file is left as it is.
+/// Recomputes a segment file's checksums, which a fuzzer cannot guess, so that the fuzzer's mutations pass the checksum
+/// tests and reach the parsers. Stops at the first part of the file that cannot be located. A valid file is left as it
+/// is.
 pub fn repair_checksums(file: &mut [u8]) {
     let Some(footer_at) = file.len().checked_sub(FOOTER_BYTES).filter(|at| *at >= HEADER_BYTES) else { return };
     repair_trailing_crc(&mut file[..HEADER_BYTES]);

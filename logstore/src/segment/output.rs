@@ -84,7 +84,7 @@ impl<'a> Output<'a> {
         Ok(Output { file, name, buffer, flushed: 0, synced: 0, sync_bytes, pace })
     }
 
-    /// The offset of the next byte.
+    /// The file offset at which the next byte will be written.
     pub(super) fn offset(&self) -> u64 {
         self.flushed + self.buffer.len() as u64
     }

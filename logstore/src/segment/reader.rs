@@ -305,7 +305,7 @@ impl Segment {
         }
     }
 
-    /// The error for corruption detected from a section's contents.
+    /// Builds the error to return when a section's contents turn out to be corrupt.
     pub(super) fn corruption(&self, section: Section, what: &str) -> Error {
         corruption(&self.origin.path, self.info.span, self.footer.section(section).offset, section, what)
     }

@@ -1,7 +1,7 @@
 //! The items in a segment: records, and ranges of records that were permanently trimmed.
 //!
-//! Invariants: within a conversation, `seq` is contiguous across items. `ordinal` increases by one for exactly those
-//! records that count as unread. `time` and `index` never decrease.
+//! Invariants: within a conversation, `seq` is contiguous across items. The running message count `ordinal` increases
+//! by one for exactly those records that count as unread. `time` and `index` never decrease.
 
 use bytes::Bytes;
 

@@ -33,7 +33,7 @@ impl<'a> Cursor<'a> {
         Cursor { bytes, at }
     }
 
-    /// The offset of the next byte.
+    /// The offset of the next byte to read.
     pub(super) fn at(&self) -> usize {
         self.at
     }

@@ -45,8 +45,8 @@ impl Arriving {
         Ok(Arriving { disk: disk.clone(), info: info.clone(), path, file, held: 0 })
     }
 
-    /// Continues with the bytes that were received before a restart, or begins anew if there are none. They may be
-    /// incomplete or belong to another file: [`Arriving::finish`] then fails.
+    /// Resumes receiving a segment file from the bytes received before a restart, or starts from the beginning if there
+    /// are none. If those bytes are incomplete or belong to another file, [`Arriving::finish`] fails.
     pub fn resume(disk: &Arc<dyn Disk>, info: &SegmentInfo) -> Result<Arriving> {
         let kept = disk.open(&temp_path(info)).and_then(|file| Ok((file.len()?, file)));
         match kept {

@@ -28,7 +28,7 @@ use crate::{Error, Result};
 
 pub use incoming::Arriving;
 
-/// The open segments of one shard; share it behind an `Arc`, replace it when the manifest changes.
+/// The open segments of one shard. Share it behind an `Arc`, and replace it when the manifest changes.
 pub struct SegmentSet {
     disk: Arc<dyn Disk>,
     cache: Arc<BlockCache>,

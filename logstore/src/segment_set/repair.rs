@@ -45,8 +45,8 @@ impl SegmentSet {
         Ok(bytes)
     }
 
-    /// Opens the file of the segment `info` anew, and durably lists it in place of the segments that cover the same part
-    /// of the log.
+    /// Reopens the repaired file of the segment `info`, and durably records it in the manifest, replacing the segments
+    /// that cover the same part of the log.
     pub fn publish_repaired(&self, info: &SegmentInfo) -> Result<SegmentSet> {
         let has_same_name = |segment: &Arc<Segment>| segment.info().id() == info.id();
         let (replaced, segments): (Vec<_>, Vec<_>) = self.segments.iter().cloned().partition(has_same_name);

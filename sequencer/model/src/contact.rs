@@ -49,7 +49,7 @@ pub enum Friendship {
 }
 
 impl Friendship {
-    /// The same friendship state as the other user sees it.
+    /// Returns this friendship state from the other user's point of view.
     #[inline]
     pub fn seen_by_the_other(self) -> Friendship {
         match self {

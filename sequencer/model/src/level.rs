@@ -27,7 +27,7 @@ impl Level {
         (Level::FIRST..=Level::NEWEST).contains(&self)
     }
 
-    /// The levels above this one up to and including `last`, ascending.
+    /// The format levels above this one, up to and including `last`, in ascending order.
     pub fn steps_to(self, last: Level) -> impl Iterator<Item = Level> {
         (self.0..last.0).map(|below| Level(below + 1))
     }

@@ -140,7 +140,7 @@ fn joining_record(node: NodeId, generation: u32, call: &JoinCall) -> NodeRecord 
     NodeRecord { node, address, has_moved: false, key, generation, state: NodeState::Joining }
 }
 
-/// The map with `record` added, or put in the place of the node's earlier record.
+/// Returns a copy of the cluster map with `record` added. It replaces any earlier record of the same node.
 fn with_record(map: &ClusterMap, mut record: NodeRecord) -> ClusterMap {
     let mut next = map.clone();
     match next.nodes.binary_search_by_key(&record.node, |known| known.node) {

@@ -1,4 +1,4 @@
-//! The changes that an operator requests, and the rules that accept or refuse them.
+//! The cluster membership changes that an operator can request, and the rules that accept or refuse them.
 //!
 //! Invariants: one change is in progress at a time. Repeating an accepted change leaves the map as it is, unless the
 //! repetition makes another choice for the media files.
@@ -23,11 +23,11 @@ pub enum Change {
     Remove {
         /// The node.
         node: NodeId,
-        /// What becomes of its media files.
+        /// What happens to the node's media files.
         media: MediaDisposition,
     },
-    /// Removes a node once its replacement has caught up. If the node itself joins again with an empty disk, it keeps
-    /// its number.
+    /// Removes a node once its replacement has caught up. If the replacement is the same node, rejoining with an empty
+    /// disk, it keeps its node id.
     Replace {
         /// The node.
         node: NodeId,
@@ -168,7 +168,8 @@ fn cancel(map: &ClusterMap, node: NodeId, state: NodeState) -> Result<ClusterMap
     if next == *map { Err(ChangeRefused::NothingToCancel(node)) } else { Ok(next) }
 }
 
-/// Checks that the shards can get from the plan of `before` to that of `after`, in which `leaver` does not vote.
+/// Checks that the shards can safely move from the replica placement in `before` to that in `after`, in which the
+/// departing node `leaver` does not vote.
 fn check_cluster_survives(
     before: &ClusterMap,
     after: &ClusterMap,

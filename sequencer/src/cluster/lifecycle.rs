@@ -1,4 +1,4 @@
-//! The transitions between the states of a node that need no operator.
+//! The node state transitions that happen automatically, without an operator.
 //!
 //! ```text
 //!   Joining --> Active --> Draining --> Drained --> Retiring --> removed
@@ -6,8 +6,8 @@
 //!      '--------------------- removal -----------------'
 //! ```
 //!
-//! A node reports by itself that it has caught up or is drained. The controller, which runs at the leader of the meta
-//! shard, makes the other transitions.
+//! Each node itself reports that it has caught up or is drained. The controller makes the other transitions. It runs on
+//! the leader of the meta shard, which stores the cluster map.
 //!
 //! Invariants: a voter is retired only after every shard has committed a membership in which it does not vote. A node
 //! is removed only after every shard has committed a membership without it.
@@ -18,8 +18,8 @@ use super::plants::{Plant, is_planted};
 use super::{ClusterMap, NodeState, RemovedNode, placement};
 use crate::row::{Removal, Successor};
 
-/// The controller's next step. `is_down` tells whether a node has stopped answering, and so cannot report that it is
-/// drained.
+/// Returns the cluster map after the next automatic change of node states. `is_down` tells whether a node has stopped
+/// answering, and so cannot report that it is drained.
 pub(crate) fn advance(map: &ClusterMap, is_down: impl Fn(NodeId) -> bool) -> ClusterMap {
     let mut next = map.clone();
     for record in &mut next.nodes {
@@ -57,8 +57,9 @@ pub(crate) fn change_address(map: &ClusterMap, replica: ReplicaId, address: &str
     next
 }
 
-/// Every write of the map includes the plan that follows from it. So once a node is leaving, the current plan excludes
-/// it from the voters, and once it is retiring, from the replicas.
+/// Advances the removal of a node. Every write of the cluster map also stores the replica placement plan derived from
+/// it. So once a node is leaving, the current plan excludes it from the voters. Once it is retiring, the plan also
+/// excludes it from the replicas.
 fn advance_removal(map: &mut ClusterMap, removal: Removal) {
     let node = removal.node;
     let is_leaving = placement::leaver(map) == Some(node);

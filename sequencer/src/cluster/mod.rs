@@ -65,7 +65,8 @@ impl Health {
         if silent.len() * 2 < voters.len() { Ok(()) } else { Err(ChangeRefused::WouldLoseQuorum { voters, silent }) }
     }
 
-    /// Fails unless every shard has a majority that answers, both under the plan of `before` and under that of `after`.
+    /// Fails unless a majority of every shard's voters is responding, under the replica placement of both `before` and
+    /// `after`.
     fn check_quorums(&self, before: &ClusterMap, after: &ClusterMap) -> Result<(), ChangeRefused> {
         let sets = [&before.plan.voters, &before.plan.meta_voters, &after.plan.voters, &after.plan.meta_voters];
         sets.into_iter().try_for_each(|voters| self.check_majority(voters))

@@ -18,7 +18,7 @@ pub(crate) enum Move {
     Wait,
     /// Leaves the joint configuration that an interrupted change of voters left behind.
     FinishJointChange,
-    /// Removes learners that the plan does not have.
+    /// Removes learners (non-voting replicas) that are not in the placement plan.
     RemoveLearners(BTreeSet<ReplicaId>),
     /// Adds a learner.
     AddLearner(ReplicaId),

@@ -2,9 +2,9 @@
 //!
 //! Invariants:
 //!
-//! - Every node holds every shard until it is retired.
-//! - A node votes once it has caught up, and until it leaves. One voter never becomes two by itself, because a second
-//!   voter would double the number of machines whose failure stops the cluster.
+//! - Every node holds a replica of every shard until the node is retired.
+//! - A node votes once it has caught up, and until it leaves. A cluster with one voter never automatically grows to
+//!   exactly two, because a second voter would double the number of machines whose failure stops the cluster.
 
 use logstore::id::{NodeId, ReplicaId, ShardId};
 
@@ -31,7 +31,8 @@ pub(crate) fn found(nodes: &[ClusterNode], own: ReplicaId, shards: u16) -> Clust
     nodes.sort_by_key(|record| record.node);
     let mut map =
         replan(ClusterMap { version: 1, shards, nodes, removed: Vec::new(), removal: None, plan: Plan::default() });
-    // Every shard starts with all founders as its voters. Only the meta shard may have to demote some.
+    // Every shard starts with all of the cluster's initial nodes as voters. So only the meta shard, which may have to
+    // demote some of them, is pending.
     map.plan.pending = vec![ShardId::META];
     map
 }
@@ -48,7 +49,7 @@ pub(crate) fn replan(mut map: ClusterMap) -> ClusterMap {
     map
 }
 
-/// The node that is being removed, once its replacement, if it has one, has caught up.
+/// The node that is being removed. If it has a replacement, returns `None` until that replacement has caught up.
 pub(super) fn leaver(map: &ClusterMap) -> Option<NodeId> {
     let removal = map.removal?;
     let may_leave = match removal.successor {

@@ -15,9 +15,9 @@ pub struct ChangeProgress {
     pub node: NodeId,
     /// The current stage.
     pub stage: ChangeStage,
-    /// The number of shards that have reached the current plan.
+    /// The number of shards whose replicas match the current placement plan.
     pub shards_done: u32,
-    /// The number of shards, the meta shard included.
+    /// The number of shards, including the meta shard (which stores the cluster map).
     pub shards: u32,
     /// The nodes that vote under the current plan.
     pub voters: Vec<NodeId>,
@@ -35,7 +35,7 @@ pub enum ChangeStage {
     CatchingUp(NodeId),
     /// The shards are changing their voters or learners.
     ChangingMembers,
-    /// The node is giving up its leaderships and clients.
+    /// The node is handing over the shards that it leads, and moving its clients to other nodes.
     Draining,
     /// The node's replicas are leaving their shards.
     Retiring,

@@ -38,7 +38,7 @@ pub enum ChangeRefused {
          has free disk space"
     )]
     NoOtherLeader(NodeId),
-    /// Too few of the old or of the new voters answer.
+    /// Too few voters respond to form a quorum, in either the old or the new set of voters.
     #[error("the change needs a majority of nodes {}, but there is no answer from {}", list(.voters), list(.silent))]
     WouldLoseQuorum {
         /// The set of voters that lacks a majority.

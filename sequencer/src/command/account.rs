@@ -75,8 +75,8 @@ pub enum People {
         /// The other participants of the 1:1s.
         peers: Vec<UserId>,
     },
-    /// Records that all of a user's 1:1 conversations have been told about changes to who may message that user. Covers
-    /// the changes up to the log entry `upto`.
+    /// Records that changes to who may message a user have been propagated to all of that user's 1:1 conversations.
+    /// Covers the changes up to the log entry `upto`.
     Granted {
         /// The user whose permissions changed. This shard stores their account.
         user: UserId,

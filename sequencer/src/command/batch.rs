@@ -89,7 +89,7 @@ impl BatchBuilder {
         self.count
     }
 
-    /// Whether nothing was added.
+    /// Whether the batch contains no commands.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
@@ -243,7 +243,7 @@ impl<'a> ValidatedBatch<'a> {
 
 /// A command as passed to the state machine: either a zero-copy view of a `Send`, or a decoded command.
 pub(crate) enum CommandView<'a> {
-    /// A send, read directly from the payload without copying.
+    /// A send command, read directly from the payload without copying.
     Send(SendView<'a>),
     /// Any other command, fully decoded.
     Other(Command),

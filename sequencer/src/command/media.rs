@@ -42,8 +42,8 @@ pub enum MediaStep {
         /// Maximum number of messages that may refer to the file.
         messages_max: u32,
     },
-    /// Records whether a message that refers to the file was really sent. An earlier `Refer` command registered that
-    /// reference.
+    /// Records whether a message that refers to an uploaded file was really sent. An earlier `Refer` command registered
+    /// that reference.
     Settle {
         /// The uploaded file.
         media: MediaId,

@@ -179,7 +179,7 @@ pub enum Command {
     /// Acknowledges that another shard has applied this shard's effects (cross-shard messages) up to a sequence number,
     /// and removes them from the outbox.
     AckEffects {
-        /// The shard that applied the effects.
+        /// The shard that applied the effects (cross-shard messages).
         to: ShardId,
         /// The incarnation of this shard's outbox that `upto` belongs to. Sequence numbers restart with each
         /// incarnation.

@@ -147,7 +147,8 @@ impl Group {
         self.change_uniform(view, ChangeMembers::AddVoterIds(BTreeSet::new())).await
     }
 
-    /// Makes a change, unless the group is joint. openraft would end the joint configuration as a side effect.
+    /// Changes the Raft membership, unless the group is in a joint configuration (between two sets of voters). In that
+    /// case it fails, because openraft would end the joint configuration as a side effect.
     async fn change_uniform(
         &self,
         view: &MembershipView,

@@ -223,15 +223,15 @@ impl Group {
         voters.next() == Some(self.replica.0) && voters.next().is_none()
     }
 
-    /// Whether this replica may stand for election. A voter whose demotion is not committed yet still may: it can be
-    /// the only replica that has the newest entries.
+    /// Whether this replica may stand for election. A voter that is being demoted may do so until the demotion is
+    /// committed, because it may be the only replica that has the newest entries.
     pub(super) fn may_stand_for_election(&self) -> bool {
         let server = self.server.borrow_watched();
         let memberships = [&server.membership_config, &server.committed_membership_config];
         memberships.iter().any(|stored| stored.membership().voter_ids().any(|id| id == self.replica.0))
     }
 
-    /// Whether this replica's log names any members yet.
+    /// Whether this replica's log contains a Raft membership with any members yet.
     pub(super) fn has_membership(&self) -> bool {
         self.server.borrow_watched().membership_config.log_id().is_some()
     }
@@ -387,8 +387,8 @@ fn raft_config() -> Config {
         enable_tick: false,
         election_timeout_min: 500,
         election_timeout_max: LEASE_MS,
-        // A replica that returns with a shorter log is sent the entries again, and does not vote until it has them
-        // (`lost_entries`).
+        // Allow a follower's log to shrink. A replica that comes back with a shorter log is sent the missing entries
+        // again, and does not vote until it has them (see the `lost_entries` module).
         allow_log_reversion: Some(true),
         // With openraft's own timer disabled, this is only the timeout of one heartbeat call.
         heartbeat_interval: 400,

@@ -15,7 +15,7 @@ use crate::runtime;
 
 /// The time within which a learner must apply what the leader had applied when the round began.
 const ROUND: Duration = Duration::from_secs(1);
-/// Delay between two queries of a learner during a round.
+/// Interval between queries of a learner (a non-voting Raft replica) during one round of catching up.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Group {

@@ -36,7 +36,8 @@ pub(crate) struct LogStore {
     journal: Journal,
     core: Arc<dyn Application>,
     owed: Arc<LostEntries>,
-    /// The replica's generation, which is stored with every vote.
+    /// The replica's generation, which distinguishes it from earlier replicas with the same node id. It is stored with
+    /// every vote.
     generation: u32,
 }
 

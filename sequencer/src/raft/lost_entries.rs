@@ -118,7 +118,8 @@ pub(crate) async fn detect_lost_entries(
     saved.map_err(|error| Error::Raft { shard: us.shard, what: error.to_string() })
 }
 
-/// Queries the peers until enough witnesses have responded. More are needed if `has_lost_data` holds for the responses.
+/// Queries the peers until enough of them have reported what they know of this replica's log. More responses are needed
+/// if `has_lost_data` returns true for those received so far.
 async fn await_witnesses(
     transport: &dyn Transport,
     us: Replica,
@@ -134,7 +135,8 @@ async fn await_witnesses(
         if is_empty && us.shard != ShardId::META && answers.have_voters_changed() {
             return Err(Error::ReplicaLost { shard: us.shard });
         }
-        // A sole voter has no other witness, but a learner can tell it that the shard is not new.
+        // A sole voter has no other voters to ask whether it has lost entries. If its log is empty, it waits for a
+        // learner (a non-voting replica), which can tell it that the shard is not new.
         let awaits_learner = is_empty && acks.is_empty() && !transport.other_nodes().is_empty();
         if answers.suffice(has_lost_data(&acks)) && !awaits_learner {
             return Ok(acks);

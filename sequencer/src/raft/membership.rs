@@ -44,7 +44,8 @@ use crate::raft::acknowledged::Acknowledged;
 use crate::raft::types::{RaftMembership, RaftVote};
 
 const ENCODING_VERSION: u8 = 1;
-/// The first byte of a stored vote that begins with the replica's generation.
+/// The version byte that starts a stored vote whose first field is the replica's generation (which distinguishes it
+/// from earlier replicas with the same node id).
 const VERSION_WITH_GENERATION: u8 = 2;
 /// Encoded size of a vote: version, committed flag, term and node id.
 pub(crate) const VOTE_BYTES: usize = 18;

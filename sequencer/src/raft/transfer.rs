@@ -91,7 +91,8 @@ impl Group {
         }
     }
 
-    /// Returns the voter on `to`, or the reason why it cannot take over, as far as this leader knows.
+    /// Returns the id of the voting replica on node `to`, or the reason why it cannot take over as leader, as far as
+    /// the current leader knows.
     fn check_successor(&self, to: NodeId) -> Result<ReplicaId, String> {
         let metrics = self.metrics();
         if metrics.replication.is_none() {

@@ -79,8 +79,9 @@ impl Replica {
         Replica { node: id.node(), generation: id.generation(), shard }
     }
 
-    /// The target of a call that is not a Raft message, such as a proposal. The node's current replica of the shard
-    /// handles it, whatever its generation.
+    /// Addresses a node's replica of a shard, for a call that is not a Raft message, such as a proposal. The node's
+    /// current replica handles the call, whatever its generation (which increases when the node rejoins with an empty
+    /// disk).
     pub(crate) const fn on_node(node: NodeId, shard: ShardId) -> Replica {
         Replica { node, generation: 0, shard }
     }

@@ -104,7 +104,7 @@ pub struct Response {
 pub struct OnComplete<T>(Box<dyn FnOnce(T) + Send>);
 
 impl<T> OnComplete<T> {
-    /// The callback runs on the task that applied the entry: it must not block.
+    /// Wraps a completion callback. The callback must not block, because it runs on the task that applied the entry.
     pub(crate) fn new(call: impl FnOnce(T) + Send + 'static) -> OnComplete<T> {
         OnComplete(Box::new(call))
     }

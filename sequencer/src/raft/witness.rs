@@ -30,7 +30,8 @@ pub(crate) type VoterSets = Vec<BTreeSet<ReplicaId>>;
 /// A node's report on its replica of one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReplicaReport {
-    /// What the asking replica has acknowledged to this one, and where this one's log ends.
+    /// The log position that the asking replica has acknowledged to the reporting replica, and where the reporting
+    /// replica's log ends.
     pub(crate) acks: AckReport,
     /// The replica's generation. `None` if the node has no replica of the shard.
     pub(crate) generation: Option<u32>,
@@ -41,7 +42,7 @@ pub(crate) struct ReplicaReport {
 }
 
 impl ReplicaReport {
-    /// Reports on a running replica to the replica `by`.
+    /// Builds the report on a running replica's state that the replica `by` requested.
     pub(crate) fn of_running(group: &Group, journal: &Journal, by: ReplicaId) -> ReplicaReport {
         let mut report = ReplicaReport::of_log(journal, group.shard(), group.membership().voter_sets);
         report.acks.of_you = group.acknowledged_by(by);
@@ -84,7 +85,7 @@ pub(super) struct WitnessAnswers<'a> {
     pub(super) us: ReplicaId,
     /// The starting replica's report on itself.
     pub(super) own: &'a ReplicaReport,
-    /// The nodes that founded the Raft group, or are about to.
+    /// The Raft group's initial members. The group may not have been created yet.
     pub(super) founders: &'a [NodeId],
     pub(super) reports: BTreeMap<NodeId, ReplicaReport>,
 }

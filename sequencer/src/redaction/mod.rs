@@ -2,9 +2,9 @@
 //! 2 of the stored formats (format level 2).
 //!
 //! ```text
-//!   search       the leader reads the sealed segments once and finds every copy        `search`
-//!   log          one `Redact` command per copy: apply clears rows and leaves notes     `state/account/redaction.rs`
-//!   merges       every replica rewrites the segments that the notes name               `rules`, `body`
+//!   search       the leader reads the segment files once and finds every copy          `search`
+//!   log          one `Redact` command per copy clears state rows and records the copy  `state/account/redaction.rs`
+//!   merges       every replica rewrites the segments that hold the recorded copies     `rules`, `body`
 //! ```
 //!
 //! Invariants: only the replicated log decides what a compaction drops, so the search for copies need not be

@@ -198,8 +198,8 @@ impl<'a> Content<'a> {
             Item::Trimmed(range) => range.index = if is_older { PRE_DEDUP_WINDOW_LOG_INDEX } else { CONTENT_INDEX },
         }
         if matches!(&item, Item::Record(record) if record.sender == SYSTEM_USER) {
-            // A shard loads its newest records before the node raises its format level, and a lower level forbids this
-            // sender.
+            // Records from the system user need format level 4, so start every shard at that level. A shard loads its
+            // newest records before the node raises its level, and a lower level would reject this sender.
             self.own.iter_mut().for_each(|own| own.level = crate::Level::FOURTH);
         }
         let shard = self.shard_of(conversation)?;

@@ -44,7 +44,7 @@ const BLOCK_CACHE_BYTES: u64 = 8 << 20;
 pub struct NewHistory {
     /// The last entry of each shard, after which the new journal starts.
     pub planted: Vec<Planted>,
-    /// The inboxes that disagreed with their senders' outboxes, and were repaired.
+    /// The inboxes of cross-shard messages that disagreed with the sending shard's outbox, and were repaired.
     pub mismatches: Vec<Mismatch>,
 }
 

@@ -112,7 +112,7 @@ const _: () = assert!(BROADCAST_PREFIX.len() + 20 + 33 + Broadcast::TEXT_BYTES_M
 pub struct BroadcastPosition {
     /// The id of the newest broadcast that the shard has started to send, or 0 if there is none.
     pub broadcast: u64,
-    /// The last user that the shard has processed for that broadcast.
+    /// The last user that the shard has processed for the broadcast whose id is in `broadcast`.
     pub user: UserId,
 }
 

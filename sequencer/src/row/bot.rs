@@ -7,7 +7,7 @@ use crate::row::{AccountStatus, UserRow};
 /// Whether an account is a bot, owns bots, or neither.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Bots {
-    /// The account is not a bot and owns none.
+    /// The account is not a bot and owns no bots.
     #[default]
     Nothing,
     /// The account owns these bots, oldest first.

@@ -40,7 +40,8 @@ pub struct NodeRecord {
     pub has_moved: bool,
     /// The random key of the node's data directory.
     pub key: u128,
-    /// The generation of the node's replicas. It is 0 for a founding node, and rises with every join.
+    /// The generation of the node's replicas, which distinguishes them from earlier replicas with the same node id. It
+    /// is 0 for a founding node, and rises with every join.
     pub generation: u32,
     /// The node's state.
     pub state: NodeState,
@@ -56,7 +57,7 @@ pub enum NodeState {
     Active,
     /// The node is moving its shard leaderships and its clients to other nodes.
     Draining,
-    /// The node has no leaderships and no clients. It still votes, unless it is being removed.
+    /// The node leads no shards and serves no clients. It still votes, unless it is being removed.
     Drained,
     /// The node's replicas are leaving their shards. Its removal can no longer be cancelled.
     Retiring,
@@ -68,7 +69,7 @@ pub enum NodeState {
 pub struct RemovedNode {
     /// The node's number, which is never used again.
     pub node: NodeId,
-    /// What became of the media files in the node's data directory.
+    /// What happened to the media files in the node's data directory.
     pub media: MediaDisposition,
 }
 
@@ -86,7 +87,7 @@ pub enum MediaDisposition {
     GivenUp,
 }
 
-/// A removal or replacement in progress.
+/// A removal or replacement of a node that is in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Removal {
     pub(crate) node: NodeId,
@@ -94,7 +95,7 @@ pub(crate) struct Removal {
     pub(crate) media: MediaDisposition,
 }
 
-/// The node that takes the place of a node that is removed.
+/// The replacement for a node that is being removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Successor {
     /// The node is removed without a replacement.
@@ -114,7 +115,7 @@ pub(crate) struct Plan {
     pub(crate) replicas: Vec<ReplicaId>,
     /// The voters of every data shard.
     pub(crate) voters: Vec<ReplicaId>,
-    /// The voters of the meta shard.
+    /// The voting replicas of the meta shard, which stores the cluster map.
     pub(crate) meta_voters: Vec<ReplicaId>,
     /// The shards whose leaders have not yet reported a membership that matches this plan.
     pub(crate) pending: Vec<ShardId>,
@@ -184,7 +185,7 @@ impl ClusterMap {
         self.version
     }
 
-    /// The cluster's nodes, by number.
+    /// The cluster's nodes, in order of node id.
     pub fn nodes(&self) -> &[NodeRecord] {
         &self.nodes
     }
@@ -257,7 +258,7 @@ impl fmt::Debug for NodeRecord {
 }
 
 impl NodeState {
-    /// Whether a node in this state should have no leaderships and no clients.
+    /// Whether a node in this state should lead no shards and serve no clients.
     pub fn is_out_of_service(self) -> bool {
         matches!(self, NodeState::Draining | NodeState::Drained | NodeState::Retiring)
     }

@@ -22,14 +22,16 @@ use crate::rpc::codec::peers::{
     decode_admission, decode_admission_request, encode_admission, encode_admission_request,
 };
 
-/// Timeout for an admission, which must be committed to the meta shard.
+/// Timeout for admitting a node to the cluster. The admission must be committed to the meta shard, which stores the
+/// cluster map.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The answer to a request to join a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Joined {
-    /// The node is one of the cluster's founders. It must ask again until the node list is complete.
+    /// The node is one of a new cluster's initial nodes. It must repeat its join request until the node list is
+    /// complete.
     Founding(Register),
     /// The node was added to a running cluster.
     Running(Admission),
@@ -56,7 +58,7 @@ pub struct Admission {
     pub peers: PeerList,
 }
 
-/// A request to join, as the called node sees it.
+/// A request to join the cluster, as seen by the node that receives it.
 #[derive(Clone, Debug)]
 pub(crate) struct JoinCall {
     pub(crate) request: JoinRequest,

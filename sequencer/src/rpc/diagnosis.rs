@@ -16,7 +16,7 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// for the frames expected here, with a 0 byte.
 const TLS_ALERT: u8 = 0x15;
 
-/// Returns the permanent reason, if there is one, why this node cannot connect to the peer at `address`.
+/// Diagnoses why this node cannot connect to the peer at `address`. Returns a reason only if the problem is permanent.
 pub(super) async fn diagnose_refusal(
     address: &str,
     name: ServerName<'static>,

@@ -171,7 +171,8 @@ impl HeartbeatStream {
             return;
         };
         for HeartbeatResponse { number, appended } in answers {
-            // If there is no response, dropping the sender signals the failure.
+            // If the heartbeat got no result, its reply channel is simply dropped, which signals the failure to the
+            // caller.
             if let Some((answer, appended)) = self.in_flight.remove(&number).zip(appended) {
                 let _ = answer.send(Ok(appended));
             }

@@ -280,7 +280,7 @@ impl ClusterIdentity {
         Ok(from)
     }
 
-    /// Checks that the peer list has the caller, with the caller's key.
+    /// Checks that the calling node is in the peer list, and that its key matches the listed key.
     fn check_membership(&self, from: NodeId, metadata: &MetadataMap) -> Result<(), Status> {
         let list = self.peers.current();
         let refusal = match list.node(from) {
@@ -309,7 +309,8 @@ pub(super) fn write_target_generation(generation: u32, metadata: &mut MetadataMa
     }
 }
 
-/// The generation of the replica that a Raft call is meant for. `None` if the header is not a number.
+/// The generation of the replica that a Raft call is meant for. A generation distinguishes replicas with the same node
+/// id. `None` if the header is not a number.
 pub(super) fn read_target_generation(headers: &tonic::codegen::http::HeaderMap) -> Option<u32> {
     headers.get(TARGET_GENERATION_HEADER).map_or(Some(0), |value| value.to_str().ok()?.parse().ok())
 }

@@ -108,7 +108,7 @@ pub(super) struct FormatLevelHeaders {
 }
 
 impl FormatLevelHeaders {
-    /// Writes `level`, and the highest level that this build supports, into the headers.
+    /// Writes the storage format version `level`, and the highest version that this build supports, into the headers.
     pub(super) fn write(level: Level, metadata: &mut MetadataMap) {
         metadata.insert(LEVEL_HEADER, MetadataValue::from(level.0));
         metadata.insert(SUPPORTED_LEVEL_HEADER, MetadataValue::from(Level::NEWEST.0));

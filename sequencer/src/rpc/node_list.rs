@@ -77,7 +77,8 @@ impl Register {
             ));
         }
         match known {
-            // Changing the address is safe: nodes start using the node list only after all of them have joined.
+            // A known node may change its address here. That is safe, because nodes start using the node list only
+            // after all of them have joined.
             Some(at) => self.nodes[at].address = who.address.clone(),
             None => {
                 let node = self.find_unassigned_id(may_be)?;

@@ -39,7 +39,7 @@ impl PeerList {
         PeerList { version, nodes, removed, moved: Vec::new() }
     }
 
-    /// The entry of one node.
+    /// Returns the peer list's entry for one node.
     pub fn node(&self, node: NodeId) -> Option<&ClusterNode> {
         self.nodes.iter().find(|one| one.node == node)
     }
@@ -61,7 +61,7 @@ struct DirectoryState {
     /// Counts the changes of `list` and `announced`.
     revision: AtomicU64,
     store: Box<StorePeers>,
-    /// The version on disk.
+    /// The version of the peer list that is stored on disk.
     stored_version: AtomicU64,
     /// Held while storing a list. The value is the last version that could not be stored.
     storing: Mutex<u64>,
@@ -149,7 +149,7 @@ impl PeerDirectory {
         self.0.list.subscribe()
     }
 
-    /// A number that changes whenever the list or an announced address does.
+    /// A number that changes whenever the peer list changes or a node announces a new address.
     pub(super) fn revision(&self) -> u64 {
         self.0.revision.load(Ordering::Acquire)
     }

@@ -29,7 +29,8 @@ impl RpcClient {
     /// that is down may still refuse later.
     pub(crate) async fn check_accepted_by_peers(&self) -> Result<()> {
         if self.us.new_address().is_some() {
-            // The calls below announce the new address. A copy of a running node must not draw its peers away.
+            // Check for a duplicate process first, because the calls below announce this node's new address. A process
+            // started from a copy of a running node's data must not redirect that node's peers to itself.
             self.check_no_other_process_has_node_id().await?;
         }
         let version = self.us.peers().current().version;
@@ -70,7 +71,7 @@ impl RpcClient {
                 self.us.peers().adopt(list).await;
             }
             Ok(Err(status)) if is_refusal_as_removed(&status) => self.us.peers().note_refused_as_removed(),
-            // The peer is down, or runs a release without this call.
+            // Ignore other errors: the peer is down, or runs an older release that lacks this RPC.
             _ => {}
         }
     }
@@ -78,7 +79,8 @@ impl RpcClient {
     async fn greet_peers(&self) -> Result<()> {
         let ways = self.ways.all();
         let answers = join_all(ways.iter().map(|way| way.urgent.call(HELLO_PATH, Bytes::new()))).await;
-        // In a cluster whose nodes have changed, the address of a node that is gone may serve something else by now.
+        // Once the cluster's membership has changed, a departed node's address may belong to an unrelated process. So
+        // if at least one other peer answers, a wrong process at a peer's address is only a warning.
         let is_confirmed = self.us.peers().current().version > 0 && answers.iter().any(|answer| answer.is_ok());
         for (way, answer) in ways.iter().zip(answers) {
             let Err(status) = answer else { continue };

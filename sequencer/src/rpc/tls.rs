@@ -179,7 +179,7 @@ impl PeerTls {
         handshakes.buffer_unordered(HANDSHAKES_MAX).filter_map(std::future::ready).boxed()
     }
 
-    /// Client settings for a connection made without tonic.
+    /// The TLS client configuration, for connections that do not go through the tonic gRPC library.
     pub(super) fn client(&self) -> Arc<ClientConfig> {
         self.current_settings().client.clone()
     }

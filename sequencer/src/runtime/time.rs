@@ -72,7 +72,7 @@ impl AddAssign<Duration> for Instant {
 impl Sub<Duration> for Instant {
     type Output = Instant;
 
-    /// Saturates at the start of the process or simulation.
+    /// Subtracts a duration. The result is never earlier than the start of the process or simulation.
     fn sub(self, duration: Duration) -> Instant {
         Instant::from_duration_since_start(self.since_start().saturating_sub(duration))
     }

@@ -434,7 +434,8 @@ impl ShardCore {
         self.stopped.load(Ordering::Acquire)
     }
 
-    /// Notified when entries have been applied. Register before checking the applied index.
+    /// Notified when entries have been applied. To avoid missing a notification, register for it before checking the
+    /// applied index.
     pub(crate) fn applied_signal(&self) -> &Notify {
         &self.applied_signal
     }

@@ -122,7 +122,7 @@ pub struct ShardStatus {
     pub conversations: u64,
     /// The number of buckets (hash ranges of conversations and users) that the shard owns.
     pub buckets: u32,
-    /// Digest of the state at `applied`, if it was asked for.
+    /// Digest of the state at log index `applied`, if a digest was requested.
     pub digest: Option<u128>,
     /// Human-readable descriptions of the shard's current problems, such as why it cannot write a segment file.
     pub troubles: Vec<String>,

@@ -151,8 +151,8 @@ async fn deliver_batch(
     let _in_flight = gate.begin_delivery().await;
     let upto = carrier.deliver_effects(to, Command::Effects { from, incarnation, first, effects }).await?;
     if upto < first {
-        // The target shard applied none of the batch. Return an error, so that the retry is delayed. After an
-        // acknowledgement, the same batch would be retried at once.
+        // The target shard applied none of the batch. Return an error, so that the retry is delayed. If this were
+        // treated as an acknowledgement, the same batch would be retried at once.
         return Err(DeliveryError::Outcome(Outcome::Effects { last: upto }));
     }
     match shard.execute(Command::AckEffects { to, incarnation, upto }).await {

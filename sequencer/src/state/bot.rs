@@ -25,7 +25,8 @@ impl ShardState {
         match () {
             () if !is_valid_user_id(bot) || bot == owner => return Err(Refusal::NoSuchUser),
             () if person.bots.bot().is_some() => return Err(Refusal::NotAllowed),
-            // A retry succeeds even if a limit has been reached since.
+            // If the owner already has this bot, the request is a retry. It succeeds even if the limit on bots has been
+            // reached since.
             () if bots.contains(&bot) => return Ok(Outcome::Done),
             () if bots.len() >= Bots::OWNED_MAX.min(most as usize) => return Err(Refusal::LimitReached),
             () => bots.push(bot),

@@ -1,7 +1,7 @@
-//! Applies the commands of the meta shard.
+//! Applies the commands of the meta shard, which stores the cluster map.
 //!
-//! Invariant: the state machine only compares versions and stores maps. The rules that produce a map run before it is
-//! proposed (see [`crate::cluster`]), so a later release can change them without a new format level.
+//! Invariant: the state machine only compares map versions and stores maps. The rules that produce a new map run before
+//! it is proposed (see [`crate::cluster`]), so a later release can change them without a new format level.
 
 use std::sync::Arc;
 

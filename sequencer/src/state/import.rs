@@ -206,7 +206,7 @@ impl ShardState {
         Ok(())
     }
 
-    /// A group's member count after these rows are stored.
+    /// Returns the member count that a group will have once these imported member rows are stored.
     fn member_count_after_import(
         &self,
         conversation: ConversationId,

@@ -34,8 +34,9 @@ impl ShardState {
             MediaStep::Settle { media, message, seq } => {
                 let mut row = self.existing_media(media)?;
                 row.record_send_result(message, seq, now);
-                // The upload counts against the user's limit on open uploads until a message with it is accepted. If a
-                // refused message closed it too, a user who cannot send anywhere could bypass that limit.
+                // An upload counts against the user's limit on open uploads until a message that refers to it is
+                // accepted. If a refused message also closed the upload, a user who cannot send anywhere could bypass
+                // that limit.
                 if seq != SeqId(0) && message.sender == row.owner {
                     self.close_upload(media, row.owner);
                 }

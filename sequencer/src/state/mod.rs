@@ -249,7 +249,7 @@ impl ShardState {
         self.own.buckets_owned()
     }
 
-    /// How many conversations have a row.
+    /// The number of conversations that have a state row in this shard.
     pub fn conversation_count(&self) -> u64 {
         self.figures.conversations
     }
@@ -270,7 +270,7 @@ impl ShardState {
         self.conversation(id)?.direct
     }
 
-    /// A user's relation to a peer, if this is the user's home shard.
+    /// A user's relation to a peer, if this shard stores the user's account.
     pub fn relation(&self, user: UserId, peer: UserId) -> Option<&RelationRow> {
         debug_assert!(self.is_near(&Key::Relation(user, peer)), "a state row was read before being loaded");
         self.relations.get(&(user, peer))

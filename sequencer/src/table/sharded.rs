@@ -175,7 +175,7 @@ impl<K: Eq, V> Sharded<K, V> {
         &mut self.parts[part]
     }
 
-    /// The share of the key space that hash table number `part` covers, as the n in 1/n.
+    /// Returns n such that hash table number `part` covers 1/n of the key space.
     pub fn one_in(&self, part: usize) -> usize {
         let half = self.round / 2;
         if part < half && part + half >= self.parts.len() { half } else { self.round }

@@ -54,7 +54,8 @@ fn write_pages(command: &Command, dir: &Path) -> anyhow::Result<()> {
     let man = Man::new(command.clone()).source(concat!("skein ", env!("CARGO_PKG_VERSION"))).manual("Skein manual");
     let mut page = Vec::new();
     man.render(&mut page)?;
-    // The text after the options consists mostly of examples, whose lines must not be joined.
+    // Turn off line filling (`.nf`) for the text after the options. It consists mostly of examples, whose lines must
+    // not be joined.
     let page = String::from_utf8(page)?.replace("\n.SH EXTRA\n", "\n.SH NOTES\n.nf\n");
     let path = dir.join(man.get_filename());
     std::fs::write(&path, page).with_context(|| format!("cannot write {}", path.display()))?;

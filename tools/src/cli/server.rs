@@ -80,7 +80,8 @@ pub fn run(mut args: Args) -> Outcome {
     let level = logging::start(&config)?;
     environment().1.iter().for_each(|warning| tracing::warn!("{warning}"));
     config.value_warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-    // A standalone gateway has no large tables that would benefit from huge pages.
+    // Use huge pages only with the core role, because a standalone gateway has no large tables that would benefit from
+    // them.
     if !(MemoryPlan::of(&config).effective().process.huge_pages && config.has_role(RoleName::Core)) {
         disable_huge_pages();
     }

@@ -15,7 +15,7 @@ pub fn connections_max() -> usize {
     open_files_max().saturating_sub(RESERVED_DESCRIPTORS as usize)
 }
 
-/// Raises the soft limit, usually 1,024, to the hard limit.
+/// Raises the soft limit on open files, usually 1,024, to the hard limit.
 pub fn raise_limit() {
     let most = getrlimit(Resource::Nofile).maximum;
     // If raising the limit fails, the old limit stays, and each connection beyond it is refused.

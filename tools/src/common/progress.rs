@@ -31,7 +31,8 @@ impl Progress {
         self.bar.set_position(steps);
     }
 
-    /// Names the stage that the operation has reached: beside the bar, or as a line on stderr if there is no bar.
+    /// Shows the stage that the operation has reached: beside the progress bar, or as a line on stderr if there is no
+    /// bar.
     pub fn announce(&self, stage: String) {
         if self.bar.is_hidden() { eprintln!("skein: {stage}") } else { self.bar.set_message(stage) }
     }

@@ -12,7 +12,7 @@ pub fn now_ms() -> u64 {
 /// Unix milliseconds as RFC 3339.
 pub fn time(ms: u64) -> String {
     match UNIX_EPOCH.checked_add(Duration::from_millis(ms)) {
-        // The formatter supports years up to 9999.
+        // Check the range first, because the formatter supports only years up to 9999.
         Some(time) if ms < 253_402_300_800_000 => humantime::format_rfc3339_millis(time).to_string(),
         _ => String::new(),
     }

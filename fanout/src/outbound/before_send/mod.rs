@@ -128,7 +128,8 @@ impl BeforeSend {
             AskedIn::Direct => matches!(message.conversation.name(), Some(ConversationName::Direct(..))),
             AskedIn::Group => matches!(message.conversation.name(), Some(ConversationName::Group(_))),
         };
-        // Forwarded messages may be of any kind, and may come from conversations that are not checked.
+        // Check bundles of forwarded messages (`MERGED`) whatever kinds are configured, because they may contain
+        // messages of any kind, from conversations that are not checked.
         let kind = message.kind.plain();
         is_here && (kinds.is_empty() || kinds.contains(&kind) || kind == RecordKind::MERGED)
     }

@@ -13,7 +13,7 @@ pub(super) fn apple_headers(notice: &Notification, now: TimeMs) -> [(&'static st
     // An expiration of 0 tells Apple to try delivery once and not store the notification. The current time cannot be
     // used for that, because it would be in the past on arrival.
     let expiration = if notice.keep_secs == 0 { 0 } else { now.0 / 1000 + u64::from(notice.keep_secs) };
-    // A badge-only update can wait until the phone wakes for something else.
+    // Give a badge-only update low priority, because it can wait until the phone wakes for something else.
     let priority = if has_visible_text(notice) { "10" } else { "5" };
     [
         ("apns-push-type", "alert".into()),

@@ -100,7 +100,7 @@ impl GenericProvider {
         self.caller.ask(request).await
     }
 
-    /// Whether the response only means that the access token has expired.
+    /// Whether an error response means only that the access token has expired.
     async fn is_access_token_expired(&self, token: &Secret, answer: &HttpResponse, json: Option<&Value>) -> bool {
         match &self.login {
             Some(login) if login.again.any_matches(answer, json.unwrap_or(&Value::Null)) => {

@@ -82,7 +82,8 @@ impl RequestTemplate {
     fn render_url(&self, values: &PlaceholderValues<'_>) -> Result<Url, String> {
         let text = self.url.fill(values, Escaping::Url);
         let path = text.split(['?', '#']).next().unwrap_or_default();
-        // URL parsers resolve `.` and `..` segments, which would let a value escape its position in the path.
+        // Reject `.` and `..` segments. URL parsers resolve them, which would let a substituted value escape its
+        // position in the path.
         if path.split('/').any(|step| matches!(step.to_ascii_lowercase().replace("%2e", ".").as_str(), "." | "..")) {
             return Err("a substituted value would change the URL's path".into());
         }

@@ -49,7 +49,7 @@ pub struct Named {
     pub sign_outs: u64,
 }
 
-/// Lifetime of a session that is not refreshed. Long enough that a month's holiday signs nobody out.
+/// Lifetime of a session that is not refreshed. It is long enough that a user who is away for a month stays signed in.
 const SESSION_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// The account service.

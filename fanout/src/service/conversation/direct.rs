@@ -56,7 +56,7 @@ impl OpenDirectCache {
         Ok(closed)
     }
 
-    /// Opens a 1:1. Succeeds if it is already open.
+    /// Opens a 1:1 conversation. Succeeds if it is already open.
     pub async fn open(&self, core: &Core, user: UserId, peer: UserId) -> Result<(), RequestError> {
         if !core.account_exists(peer).await? {
             return Err(no_such_user());
@@ -133,7 +133,7 @@ fn open_result(row: &ConversationRow) -> Option<Result<(), RequestError>> {
     }
 }
 
-/// A conversation's two cache positions, which share a cache line.
+/// The two cache slots that a conversation may occupy. They share a CPU cache line.
 fn cache_indexes(id: ConversationId) -> [usize; 2] {
     let mixed = (id.0 as u64 ^ (id.0 >> 64) as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let first = (mixed >> 44) as usize;

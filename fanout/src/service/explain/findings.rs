@@ -17,7 +17,7 @@ pub enum MessageState {
     Stored,
     /// The sender, a group admin or an operator recalled it.
     Recalled,
-    /// It was a disappearing message, and its lifetime has ended.
+    /// The message was a disappearing message, and its lifetime has ended.
     Expired,
     /// The sender's messages were erased.
     Erased,

@@ -43,7 +43,7 @@ pub enum ExplainedUsers {
 pub struct Explanation {
     /// The message's seq_id.
     pub seq: SeqId,
-    /// The conversation's newest record.
+    /// The seq_id of the conversation's newest record.
     pub newest: SeqId,
     /// Whether the message's body still exists.
     pub state: MessageState,
@@ -202,7 +202,8 @@ fn segment_holding(shard: &Shard, index: LogIndex) -> Option<String> {
     sealed.segments().iter().find(|segment| segment.span().upto >= index).map(|segment| segment.path().to_owned())
 }
 
-/// Reads what a user's account says about a message from `sender`. `None` if there is no such account.
+/// Reads the facts in a user's account that affect the delivery of a message from `sender`. `None` if there is no such
+/// account.
 async fn account_facts(core: &Core, user: UserId, sender: UserId) -> Result<Option<AccountFacts>, RequestError> {
     let read = |state: &StateView<'_>| {
         let row = state.user(user).filter(|row| row.is_there())?;

@@ -4,7 +4,8 @@
 //!   a link, in URL-safe base64:   group[16] | secret[16]
 //! ```
 //!
-//! Invariant: the secret is returned once, to the link's creator. The log and its readers have only a hash.
+//! Invariant: the secret is returned once, to the link's creator. The log stores only a hash of it, so readers of the
+//! log never see the secret.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -36,7 +36,7 @@ pub(super) use settings::info;
 pub struct MembersPage {
     /// The (user, role, seq_id at which they joined) of each member, in order of user id.
     pub members: Vec<(UserId, Role, SeqId)>,
-    /// The group nicknames of the members who have one, in the same order.
+    /// The group nicknames of the members who have one, in order of user id.
     pub nicknames: Vec<(UserId, String)>,
     /// The next page's cursor, or `None` if this is the last page.
     pub next_after: Option<UserId>,

@@ -49,8 +49,8 @@ impl Groups {
     }
 }
 
-/// Returns the users who are not in `group` and already have many groups on its shard. `places` is the minimum number
-/// of groups, counting those that the user has left.
+/// Returns the users who are not in `group` and have at least `places` groups on its shard, counting groups that they
+/// have left.
 fn non_members_with_many_groups(
     state: &StateView<'_>,
     group: ConversationId,

@@ -71,7 +71,8 @@ impl Groups {
         Ok(info)
     }
 
-    /// Like `info`, for a caller that needs only the reader's own invitation or join request.
+    /// Returns a group's details like `info`, for a caller that needs only the reader's own invitation or join request,
+    /// not those of other users.
     pub(super) async fn info_with_own_pending_join(
         &self,
         reader: UserId,

@@ -51,7 +51,7 @@ impl Groups {
             return Ok(person);
         }
         if !self.core.filter_users(&[change.actor], is_bot).await?.is_empty() {
-            // A group that is owned by a bot and has only bots as members passes to another bot.
+            // If a group is owned by a bot and has only bots as members, ownership passes to another bot.
             return Ok(candidates.first().copied().unwrap_or(change.actor));
         }
         self.remove_bots(change.actor, change.group, &candidates).await?;

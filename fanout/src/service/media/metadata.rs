@@ -69,7 +69,7 @@ fn is_mime_restricted_name(text: &str) -> bool {
         && text.starts_with(|first: char| first.is_ascii_alphanumeric())
 }
 
-/// Whether this is a sequence of `;name=value`.
+/// Whether `rest` is a sequence of MIME parameters of the form `;name=value`.
 fn are_valid_mime_parameters(mut rest: &str) -> bool {
     while let Some(parameter) = rest.strip_prefix(';').map(str::trim_ascii_start) {
         if !rest.bytes().all(|byte| matches!(byte, b' '..=b'~')) {

@@ -447,8 +447,8 @@ async fn build_cursor_update(shard: &Shard, (conversation, user): MemberKey, not
 /// Reads the ordinal (running message count) of a record that is in a segment file.
 async fn ordinal_at(shard: &Shard, conversation: ConversationId, seq: SeqId) -> Option<Ordinal> {
     match shard.history(conversation, seq, seq, 1, usize::MAX).await {
-        // If the record was trimmed, this uses the message count at the point where the trim ended. That count is at
-        // least as high as the record's own.
+        // If the record was trimmed, use the conversation's message count at the end of the trimmed range instead. That
+        // count is at least as high as the count at the record itself.
         Ok(records) => Some(records.first().map_or(Ordinal(0), |record| record.head.ordinal)),
         Err(error) => {
             tracing::warn!(

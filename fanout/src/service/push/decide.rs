@@ -58,7 +58,7 @@ struct ConversationView {
 
 /// The message that a notification is about.
 struct Message {
-    /// The record, with its newest content.
+    /// The message's record, with the content of its latest edit.
     record: Record,
     /// Whether this message, or an earlier one that the user was not notified of, mentions the user.
     is_mention: bool,

@@ -339,7 +339,7 @@ impl PushContext {
                     wait = wait.max(Some(after));
                     continue;
                 }
-                // The app registered the token again after the provider found it invalid.
+                // Keep the token, because the app registered it again after the provider found it invalid.
                 Pushed::Unregistered if attempt.unregistered_at.is_some_and(|at| at < since) => {}
                 Pushed::Unregistered => self.drop_token(&notice, since).await,
                 Pushed::Accepted => {}

@@ -85,7 +85,8 @@ fn parse_single_value(kind: &Kind, form: Form, json: &Json, new_id: IdGenerator<
 /// Parses a JSON number or a string of digits. Strings let clients send large integers without losing precision.
 fn parse_number<N: FromStr>(json: &Json) -> Option<N> {
     match json {
-        // JSON Schema counts `5.0` as an integer, and so do languages whose only numbers are doubles.
+        // Accept a whole number written as a float, such as `5.0`. JSON Schema counts it as an integer, and so do
+        // languages whose only numbers are doubles.
         Json::Number(number) if number.is_f64() => {
             number.as_f64().filter(|double| double.abs() < EXACT_DOUBLE_BOUND)?.to_string().parse().ok()
         }

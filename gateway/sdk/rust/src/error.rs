@@ -59,7 +59,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// The typed code, if the server refused.
+    /// The error code, if the server refused the request.
     pub fn code(&self) -> Option<Code> {
         match self {
             Error::Refused(refusal) => refusal.code(),

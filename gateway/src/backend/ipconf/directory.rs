@@ -67,7 +67,8 @@ impl GatewayDirectory {
         let _ = self.own.set(Box::new(listing));
     }
 
-    /// Records listings whose ages were measured at `now` or later.
+    /// Stores gateway listings received from `source`. The age in each listing must have been measured no earlier than
+    /// `now`.
     pub(crate) fn record(&self, messages: Vec<proto::Listing>, source: Source, now: Instant) {
         let mut others = self.others.lock();
         others.retain(|_, entry| entry.expires > now);
@@ -86,7 +87,7 @@ impl GatewayDirectory {
         Some(self.own.get()?(None)?.encode(Duration::ZERO))
     }
 
-    /// This process's own listing and those from one of `sources`, as a message.
+    /// Builds a message with this process's own gateway listing and the listings received from any of `sources`.
     pub(crate) fn listings_from(&self, sources: &[Source], now: Instant) -> proto::Listings {
         let mut listings = Vec::from_iter(self.own_listing());
         let others = self.others.lock();

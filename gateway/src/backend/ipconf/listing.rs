@@ -21,7 +21,7 @@ pub(crate) struct Listing {
     /// The gateway's capacity, relative to that of the others.
     pub(crate) weight: u32,
     pub(crate) connections: u64,
-    /// The connections that it has recently gained per second.
+    /// The gateway's recent growth in connections per second.
     pub(crate) growth: u64,
     pub(crate) health: Health,
 }
@@ -42,7 +42,7 @@ impl Listing {
         self.health != Health::Draining && self.weight > 0 && !(self.tcp.is_empty() && self.websocket.is_empty())
     }
 
-    /// Converts the listing to its message. `age` is the time since the gateway made it.
+    /// Converts the listing to its protobuf message. `age` is the time since the gateway created the listing.
     pub(super) fn encode(&self, age: Duration) -> proto::Listing {
         proto::Listing {
             id: self.id.0,

@@ -34,7 +34,7 @@ pub(crate) use directory::{ClientLocation, GatewayDirectory, Source};
 pub(crate) use listing::{GrowthMeter, Health, Listing};
 pub(crate) use peers::{LISTINGS_REQUEST, fetch_listings_from_peers, listings_for_peer};
 
-/// How often a process fetches listings, and a standalone gateway sends its own.
+/// How often a process fetches the gateway listings, and how often a standalone gateway sends its own listing.
 pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for one exchange of listings.
 pub(crate) const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);

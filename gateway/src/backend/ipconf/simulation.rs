@@ -12,7 +12,7 @@ const CLIENTS: u64 = 100_000;
 const GATEWAYS: usize = 10;
 /// The mean duration of a connection.
 const CONNECTION_SECONDS: f64 = 300.0;
-/// The permitted difference between a gateway's load and the mean.
+/// The largest permitted difference between a gateway's load and the mean, as a fraction of the mean.
 const IMBALANCE_MAX: f64 = 0.15;
 
 /// The connections of each gateway, or `None` while it is down.
@@ -87,7 +87,8 @@ impl Simulation {
         reported.unzip()
     }
 
-    /// Runs for `seconds`, and returns what happened to the load from the current state on.
+    /// Runs the simulation for `seconds`. Returns each gateway's deviation from the mean load, for the current state
+    /// and after each second.
     fn run(&mut self, seconds: usize) -> Outcome {
         let first = self.history.len() - 1;
         (0..seconds).for_each(|_| self.step(0));
@@ -105,7 +106,7 @@ fn deviations_from_mean(snapshot: &Snapshot) -> Vec<f64> {
 struct Outcome(Vec<Vec<f64>>);
 
 impl Outcome {
-    /// The largest deviation of any gateway at any time.
+    /// The largest deviation of any gateway's load from the mean, at any time.
     fn imbalance(&self) -> f64 {
         self.0.iter().flatten().fold(0.0, |largest, deviation| deviation.abs().max(largest))
     }

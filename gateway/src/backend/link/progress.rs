@@ -31,7 +31,7 @@ pub(super) struct ProgressUpdates {
 }
 
 impl ProgressUpdates {
-    /// Starts with nothing sent, so the first poll reports everything.
+    /// Creates a tracker that has sent no progress updates yet, so its first poll reports everything.
     pub(super) fn new(core: Arc<LocalCore>) -> ProgressUpdates {
         let ranges = core.sequencer.ranges();
         ProgressUpdates {

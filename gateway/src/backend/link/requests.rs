@@ -80,7 +80,7 @@ impl RequestHandler {
                 no_response()
             }
             Some(question::What::Forget(connection)) => {
-                // A gateway may release only its own connections.
+                // Release the connection's send state only if the connection belongs to the gateway that is asking.
                 if self.followed.senders.lock().remove(&ConnectionId(connection)) {
                     self.served.core.release_sender_state(ConnectionId(connection));
                 }

@@ -1,4 +1,4 @@
-//! A standalone gateway's exchange of listings with the core node that it follows.
+//! Exchanges gateway listings between a standalone gateway and the core node from which it receives live deliveries.
 
 use std::sync::{Arc, Weak};
 
@@ -20,7 +20,8 @@ impl<G: GatewayHandle> RemoteCore<G> {
         }
     }
 
-    /// Exchanges listings once, in bounded time. After a failure, the known listings remain until they expire.
+    /// Exchanges gateway listings with the core node once, with a timeout. After a failure, the known listings remain
+    /// until they expire.
     pub(crate) async fn exchange_listings(&self, directory: &GatewayDirectory) {
         let Some(link) = self.current_link() else { return };
         if let Ok(Err(status)) = tokio::time::timeout(EXCHANGE_TIMEOUT, link.exchange_listings(directory)).await {

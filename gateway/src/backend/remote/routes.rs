@@ -67,8 +67,8 @@ struct Route<L> {
 struct RouteBatch {
     link: Arc<CoreLink>,
     messages: Vec<Outgoing>,
-    /// For each message, its position in the request. `ranges` holds, for each message, the index of the hash range
-    /// that contains its conversation.
+    /// For each message, its position in the request. The next field, `ranges`, holds the index of the hash range that
+    /// contains each message's conversation.
     positions: Vec<u32>,
     ranges: Vec<usize>,
     /// How many of the messages go to shards whose leader is the core node at the other end of `link`.

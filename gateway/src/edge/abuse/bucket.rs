@@ -35,7 +35,7 @@ impl TokenBucket {
         }
     }
 
-    /// Whether refilling the token bucket would take more than `tokens` tokens.
+    /// Whether the token bucket is more than `tokens` tokens short of full.
     pub(super) fn token_deficit_exceeds(&self, rate: Rate, tokens: u64, now: Instant) -> bool {
         self.time_until_full(now) > time_to_replenish(rate, tokens)
     }

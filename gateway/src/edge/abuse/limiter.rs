@@ -74,7 +74,7 @@ impl Limiter {
         }
     }
 
-    /// Whether a line about this IP address may be logged now.
+    /// Whether the log rate limit allows another log line about this IP address now.
     pub(crate) fn may_log_about(&self, ip: IpAddr, now: Instant) -> bool {
         self.may_log(&self.address(ip, now), now)
     }

@@ -28,7 +28,8 @@ use crate::wire::frame::{self, FLAG_ERROR, FLAG_RESPONSE, Frame, Header, SERVER_
 use crate::wire::operation::{Operation, Who};
 use crate::wire::{convert, proto};
 
-/// Retry delay for a request rejected at the connection limit.
+/// How long a client is told to wait before retrying, when its request is rejected because the connection limit is
+/// reached.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
 /// An authenticated request that has not started yet.

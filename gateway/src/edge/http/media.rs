@@ -140,7 +140,7 @@ fn check(serving: &LocalMedia, request: &Request) -> Result<SignedUrlParams, Req
     let forged = || RequestError::new(Code::Forbidden, "the URL's signature is invalid");
     let uri = request.uri();
     let Query(signed) = Query::<SignedUrlParams>::try_from_uri(uri).map_err(|_| forged())?;
-    // An upload URL also allows querying the upload's progress.
+    // A HEAD request with an upload URL queries the upload's progress, so check it against the signature for PUT.
     let is_upload = request.method() == Method::PUT || request.method() == Method::HEAD && signed.is_upload();
     let method = if is_upload { "PUT" } else { "GET" };
     let path = uri.path_and_query().map_or("", |path| path.as_str());

@@ -90,7 +90,8 @@ fn register_connection(state: &HttpState, request: &Request) -> Result<Connectio
 /// Takes the socket from the HTTP connection once the response is written, which frees that connection's buffers.
 async fn take_over_socket(upgrade: OnUpgrade, guard: ConnectionGuard, encoding: Encoding) {
     let Ok(Ok(parts)) = upgrade.await.map(downcast::<TokioIo<Socket>>) else { return };
-    // A client must wait for the response before it sends messages. A few that come early are tolerated.
+    // A client should wait for the upgrade response before it sends messages. Tolerate a few early bytes, but drop the
+    // connection if there are more.
     if parts.read_buf.len() <= SMALL_FRAME_BYTES {
         // Copy the early bytes, because even an empty slice could keep the HTTP read buffer alive.
         let early_bytes = Bytes::copy_from_slice(&parts.read_buf);

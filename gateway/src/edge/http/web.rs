@@ -22,7 +22,8 @@ const INDEX_PATHS: [(&str, &str); 3] =
     [("index.html", "/"), ("admin/index.html", "/admin"), ("admin/index.html", "/admin/")];
 /// The prefix of the names of the admin page's files.
 const ADMIN_PREFIX: &str = "admin/";
-/// The admin page's policy. Trusted Types without a policy make the browser refuse to parse any string as HTML.
+/// The admin page's Content Security Policy. It requires Trusted Types but allows no Trusted Types policy, so the
+/// browser refuses to parse any string as HTML.
 const ADMIN_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";

@@ -126,7 +126,7 @@ impl Gateway {
         if !is_service_key(bearer) {
             let needs_key =
                 || RequestError::new(Code::Forbidden, "Skein-Act-As needs a service key as the bearer token");
-            // A request without any token goes on to be refused as unauthenticated.
+            // A request without any token is passed through here, and is refused later as unauthenticated.
             return if act_as.is_none() || bearer.is_empty() { Ok(bearer.to_owned()) } else { Err(needs_key()) };
         }
         let request = proto::ExchangeServiceKey { key: bearer.into(), act_as: act_as.unwrap_or_default().into() };

@@ -140,7 +140,8 @@ impl Gateway {
         self.is_drained.store(false, Ordering::SeqCst);
     }
 
-    /// Whether this user must connect to another node. Administrators and backend services have the user id 0.
+    /// Whether this user must connect to another node because this one is drained. Administrators and backend services,
+    /// which have the user id 0, are never turned away.
     pub(crate) fn turns_away(&self, user: UserId) -> bool {
         user != UserId(0) && self.is_drained()
     }

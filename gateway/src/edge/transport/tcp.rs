@@ -13,7 +13,7 @@ use crate::wire::operation::Operation;
 
 /// Delay after a failed accept, as when the system is out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
-/// Retry delay for a client rejected at the connection limit.
+/// How long a client is told to wait before retrying, when it is rejected because the connection limit is reached.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
 /// Accepts the next socket. Returns `None` once the gateway is stopping.

@@ -18,7 +18,7 @@ use tokio_rustls::{Accept, LazyConfigAcceptor, StartHandshake};
 
 use crate::auth::Throttle;
 
-/// State shared by all handshakes.
+/// State shared by all TLS handshakes.
 pub(crate) struct ThrottledTlsAcceptor {
     config: Arc<ServerConfig>,
     signing: Throttle,

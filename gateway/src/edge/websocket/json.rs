@@ -43,7 +43,7 @@ const PRE_HELLO_MESSAGE_BYTES_MAX: usize = CLIENT_FRAME_BYTES_MAX;
 /// The operation number to put in the error response when a request names an unknown operation. No real operation has
 /// this number.
 const NO_OPERATION: u16 = 0;
-/// An error message is truncated to this length, because it may quote the request.
+/// Maximum length of an error message. Longer messages, which can result from quoting the request, are truncated.
 const ERROR_BYTES_MAX: usize = 1 << 10;
 
 /// The requests that are arriving on one connection.
@@ -67,7 +67,8 @@ pub(super) enum Conversion {
 }
 
 impl JsonRequests {
-    /// Moves converted requests to the driver's buffer. Returns `false` if there are none.
+    /// Moves the request frames that were converted from JSON into the connection's read buffer. Returns `false` if
+    /// there are none.
     pub(super) fn read_frames(&mut self, into: &mut ReadBuf<'_>) -> bool {
         let count = self.frames.len().min(into.remaining());
         into.put_slice(&self.frames[..count]);

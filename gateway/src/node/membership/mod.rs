@@ -1,13 +1,14 @@
-//! A node's part in the membership changes of a running cluster. The cluster decides them ([`sequencer::cluster`]).
+//! This node's side of membership changes in a running cluster. The rules that decide those changes are in
+//! [`sequencer::cluster`].
 //!
 //! | File | Contents |
 //! |---|---|
-//! | `convert` | a standalone node becomes a cluster of one |
-//! | `opening` | a member opens its shards |
+//! | `convert` | turns a standalone node into a cluster of one |
+//! | `opening` | opens a cluster node's shards |
 //! | `peers_file` | the cached list of peers |
-//! | `rejoin` | a member that has lost its journal gets new replicas |
-//! | `service` | a drained node sends its clients away; metadata follows the members |
-//! | `removal` | a removed node deletes its replicas |
+//! | `rejoin` | gets new replicas for a node that has lost its journal |
+//! | `service` | moves clients off a drained node; updates the cluster metadata when the members change |
+//! | `removal` | deletes a removed node's replicas |
 
 mod convert;
 mod opening;

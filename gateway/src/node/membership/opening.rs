@@ -16,7 +16,7 @@ use crate::node::error::{self, StartError};
 use crate::node::port::Port;
 use crate::node::{PreparedNode, keys, peer_address, recover_journal, sequencer_options};
 
-/// Why a member's shards did not open.
+/// Why a cluster node could not open its shards.
 enum OpenError {
     /// This node's replicas are unusable, but its peers may supply new ones.
     Lost(Loss, StartError),

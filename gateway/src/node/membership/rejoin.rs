@@ -1,11 +1,12 @@
-//! A cluster node whose journal is corrupt or missing joins again under its own id, and copies the shards from its
-//! peers. It proves its identity with its key, and gets a new key and a new generation of replicas.
+//! Rejoining: a cluster node whose journal is corrupt or missing joins again under its own id, and copies the shards
+//! from its peers. It proves its identity with its key. It then gets a new key and a new generation number, which
+//! distinguishes its new replicas from the lost ones.
 //!
 //! ```text
-//! 1. rejoining.toml    the old and the new key, so that a retry gets the same answer
-//! 2. the admission     given only while the other nodes have a quorum
-//! 3. damaged/          the old journal/, segments/ and store/
-//! 4. peers.toml, cluster.toml, and last node.toml with the new key
+//! 1. rejoining.toml    stores the old and the new key, so that a retry gets the same answer
+//! 2. the admission     the cluster admits the node, only while the other nodes have a quorum
+//! 3. damaged/          receives the old journal/, segments/ and store/
+//! 4. peers.toml, cluster.toml, and finally node.toml with the new key are written
 //! ```
 //!
 //! Invariants: no replica is touched before the admission. A rejoin that is interrupted before `node.toml` is written

@@ -68,7 +68,7 @@ fn is_out_of_service(map: &ClusterMap, node: NodeId) -> bool {
     map.is_removed(node) || map.node(node).is_some_and(|record| record.state.is_out_of_service())
 }
 
-/// Whether another node that answers and is in service accepts standalone gateways.
+/// Whether some other node is reachable, is in service, and accepts connections from standalone gateways.
 fn has_core_in_service(sequencer: &Sequencer, map: &ClusterMap) -> bool {
     let cores = core_addresses::published(sequencer);
     cores.into_iter().any(|(node, _)| !is_out_of_service(map, node) && sequencer.hears(node))

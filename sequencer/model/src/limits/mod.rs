@@ -83,7 +83,7 @@ limits! {
     group_members: 10000, "members", "limit_reached";
     /// Groups per user. Checked when the user creates one, joins, or is added.
     user_groups: 10000, "groups", "limit_reached";
-    /// Requests that create a group or add members, per user, node and second.
+    /// Maximum number of requests per second that create a group or add members, for each user on each node.
     user_group_adds: 200, "requests a second", "rate_limited";
     /// Maximum number of records in one page of history.
     history_records: 500, "records", "the page ends there and gives the start of the next page";
@@ -112,7 +112,7 @@ limits! {
     media_bytes: 104857600, "bytes", "too_long";
     /// Uploads per user that have not expired and that no message refers to.
     media_uploads: 32, "uploads", "limit_reached";
-    /// Bytes that one user uploads in a day.
+    /// Maximum number of bytes that one user may upload in a day.
     media_day_bytes: 2147483648, "bytes", "limit_reached";
     /// Maximum number of messages that may refer to one uploaded file. It is also the maximum number of avatars that
     /// may use the file.
@@ -126,7 +126,7 @@ limits! {
     user_watches: 1000, "users", "too_many";
     /// Conversations that a connection may list in its interest (its filter for live messages).
     interest_conversations: 1000, "conversations", "too_many";
-    /// Connected devices per user and device class, across the cluster.
+    /// Maximum number of connected devices per user and device class, across the cluster.
     class_devices: 64, "devices", "the oldest connection is closed";
     /// Maximum connected phones per user. Applies only if lower than `class_devices`.
     phone_devices: 64, "devices", "the oldest connection is closed";
@@ -160,7 +160,7 @@ limits! {
     idle_seconds: 90, "seconds", "the connection closes";
     /// Maximum number of requests in progress on one connection.
     requests_in_flight: 1024, "requests", "reading from the connection pauses";
-    /// Password hashing requests waiting for a worker thread.
+    /// Maximum number of password hashing requests that may wait for a worker thread.
     password_queue: 64, "requests", "busy";
     /// Longest device name, and longest push token.
     push_token_bytes: 2048, "bytes", "too_long";

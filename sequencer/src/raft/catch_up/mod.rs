@@ -41,7 +41,7 @@ pub(crate) enum CatchUpRequest {
         /// The leader's manifest, as stored on disk.
         manifest: Bytes,
     },
-    /// A chunk of one segment.
+    /// A chunk of one segment file.
     Piece {
         /// The segment.
         segment: Identity,

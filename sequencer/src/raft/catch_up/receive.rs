@@ -93,7 +93,8 @@ impl SegmentReceiver {
                 // The caller may have timed out. The leader then asks again.
                 Some(Some((sent, answer))) => _ = answer.send(self.handle_request(sent).await),
                 Some(None) => return,
-                // The replica is applying log entries, so another leader still had those that it lacked.
+                // The replica is applying log entries again, so another leader still had the entries that it lacked.
+                // The received segment files are no longer needed.
                 None if self.core.applied() > applied => {
                     if let Err(error) = self.discard_transfer().await {
                         tracing::warn!(shard = self.core.shard().0, %error, "cannot delete unneeded segment files");
@@ -119,7 +120,8 @@ impl SegmentReceiver {
         };
         wants.unwrap_or_else(|error| {
             if let Error::Log(error @ logstore::Error::Io { operation: "sync", .. }) = &error {
-                // A failed sync is fatal for the node, because the result of a later sync cannot be trusted.
+                // Stop the journal. A failed sync is fatal for the node, because the result of a later sync cannot be
+                // trusted.
                 self.journal.fail(error);
             }
             tracing::warn!(

@@ -18,7 +18,8 @@ use crate::runtime;
 /// The size of the chunks in which segment files are sent. It keeps messages small (a small multiple of this size at
 /// most), while a file still needs few reads.
 const CHUNK_BYTES: usize = 512 << 10;
-/// How often in a row one segment is sent from its beginning before its file is suspected of corruption.
+/// The number of times in a row that one segment is sent from its beginning before its file is suspected of being
+/// corrupt.
 const SEGMENT_ATTEMPTS_MAX: u32 = 3;
 /// Delay before a busy replica is asked again.
 const RETRY_DELAY: Duration = Duration::from_millis(100);

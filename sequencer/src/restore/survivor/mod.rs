@@ -91,7 +91,8 @@ fn shards_with_segments(disk: &Arc<dyn Disk>) -> Result<Vec<ShardId>> {
     Ok(dirs.iter().filter_map(|name| name.parse().ok()).map(ShardId).filter(|id| *id != ShardId::META).collect())
 }
 
-/// Moves every data shard's log into segments. Returns the ends of the logs, and the corruption found in the journal.
+/// Moves every data shard's log into segment files. Returns where each log ends, and descriptions of the corruption
+/// found in the journal.
 fn seal_logs(disk: &Arc<dyn Disk>) -> Result<(Vec<LogEnd>, Vec<String>)> {
     let (journal, damage) = Journal::open_around_damage(disk.clone(), JournalOptions::default())?;
     let mut pending: BTreeSet<ShardId> = journal.shards().into_iter().chain(shards_with_segments(disk)?).collect();
@@ -108,7 +109,8 @@ fn seal_logs(disk: &Arc<dyn Disk>) -> Result<(Vec<LogEnd>, Vec<String>)> {
     Ok((logs.into_values().collect(), damage.found.iter().map(ToString::to_string).collect()))
 }
 
-/// Applies the rest of one shard's log and seals it. Also returns the shards that its bucket table lists.
+/// Applies the rest of one shard's log and writes it to a segment file. Also returns the shards listed in its table of
+/// hash buckets.
 fn seal_log(disk: &Arc<dyn Disk>, journal: &Journal, shard: ShardId) -> Result<(LogEnd, Vec<ShardId>)> {
     let mut replica = ReplayedShard::open(disk, shard)?;
     apply_journal(&mut replica, journal, shard)?;

@@ -26,8 +26,8 @@ pub struct NameRow {
 }
 
 impl NameRow {
-    /// How long an unconfirmed name claim lasts. Confirming it needs two messages between shards, usually within a
-    /// second, and ten minutes outlast any failover between them.
+    /// How long an unconfirmed reservation of a user name lasts. Confirming it takes two messages between shards,
+    /// usually within a second. Ten minutes is longer than any failover that could delay them.
     pub const CLAIM_MS: u64 = 10 * 60 * 1000;
 }
 

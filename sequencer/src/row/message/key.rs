@@ -14,8 +14,8 @@ pub(crate) struct MessageKey {
 }
 
 impl MessageKey {
-    /// Whether a record with this idempotency key could be valid: its sender must be possible for its conversation at
-    /// format level `level`.
+    /// Whether a record with this idempotency key could exist: the key's sender must be a valid sender for the key's
+    /// conversation at format level `level`.
     pub fn is_possible(&self, level: Level) -> bool {
         match self.conversation.name() {
             Some(ConversationName::Direct(low, high)) => self.sender == low || self.sender == high,

@@ -40,7 +40,7 @@ impl InboxRow {
 /// The range of sequence numbers of the cross-shard messages (effects) that still await delivery to one shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct OutboxHead {
-    /// The sequence number of the first pending effect, or of the next effect if none is pending.
+    /// The sequence number of the first pending effect (cross-shard message), or of the next effect if none is pending.
     pub first: u64,
     /// The number of effects (cross-shard messages) that await delivery.
     pub count: u64,

@@ -11,7 +11,8 @@ use crate::Refusal;
 /// The cluster metadata, as a map from names to values.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct ClusterMetadata {
-    /// `None` if no metadata was ever set on this shard, in which case no row is written to segments.
+    /// The metadata values by name. `None` if no metadata was ever set on this shard, in which case no row is written
+    /// to segments.
     by_name: Option<Arc<BTreeMap<String, String>>>,
 }
 

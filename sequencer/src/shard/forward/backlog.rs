@@ -17,7 +17,8 @@ use crate::runtime::Instant;
 /// How long a shard may apply nothing while requests wait, before it counts as stalled. A commit on a slow disk takes
 /// less.
 pub(super) const STALL_TIME: Duration = Duration::from_secs(1);
-/// The number of requests that may wait for a stalled shard. A hundred such shards still leave room in the stream.
+/// Maximum number of forwarded requests that may wait for one stalled shard. It is low enough that even a hundred
+/// stalled shards leave room in the forwarding stream for other requests.
 const STALLED_REQUESTS_MAX: usize = 32;
 
 /// The forwarded requests that one shard has not answered yet.
@@ -27,11 +28,11 @@ pub(super) struct Backlog(Arc<Mutex<State>>);
 #[derive(Default)]
 struct State {
     waiting: usize,
-    /// The shard's applied index, and since when requests have been waiting at that index.
+    /// The shard's applied log index, and the time since which requests have been waiting without that index advancing.
     progress: Option<(LogIndex, Instant)>,
 }
 
-/// Counts one request as waiting until it is dropped.
+/// A guard that counts one request as waiting, until the guard is dropped.
 pub(super) struct WaitingRequest(Arc<Mutex<State>>);
 
 impl Backlog {
@@ -47,7 +48,7 @@ impl Backlog {
 }
 
 impl WaitingRequest {
-    /// Whether the request should be answered now, as one whose outcome is unknown.
+    /// Whether to stop waiting, and answer the request now with "outcome unknown".
     pub(super) fn should_give_up(&self, applied: LogIndex, now: Instant) -> bool {
         let mut state = self.0.lock();
         state.is_stalled(applied, now) && state.waiting > STALLED_REQUESTS_MAX

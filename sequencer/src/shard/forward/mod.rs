@@ -62,8 +62,8 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a proposal of a connection's ordered sends may wait on a leader that cannot reach a majority. After that,
 /// the proposal is refused. A newly elected leader hears from its followers sooner than this.
 const NO_QUORUM_TIMEOUT: Duration = Duration::from_millis(500);
-/// Maximum linearizable reads waiting for one Raft read index. It exceeds the number of connections that a node has on
-/// one shard.
+/// Maximum number of linearizable reads that may wait for one Raft read index. The limit is higher than the number of
+/// connections that a node has on one shard.
 const PENDING_READS_MAX: usize = 1 << 17;
 /// Grace period for in-flight proposals when the forwarder closes.
 const CLOSE_GRACE_PERIOD: Duration = Duration::from_secs(1);
@@ -76,7 +76,7 @@ pub(crate) struct LeaderEndpoint {
     core: Arc<ShardCore>,
     group: Group,
     proposer: Arc<Proposer>,
-    /// This node's guess at the current leader, used when this node is not the leader itself.
+    /// This node's guess at the shard's current leader, used when this node is not the leader itself.
     elsewhere: LeaderHint,
     backlog: Backlog,
 }

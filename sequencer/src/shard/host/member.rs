@@ -106,7 +106,8 @@ async fn connect_and_open(
     let transport: Arc<dyn Transport> = tonic.clone();
     let others = RemoteReplicas { voters: founders, transport: Some(transport), replicas: replicas.clone() };
     let places = NodeIdAllocator::for_complete_cluster(us.peering(), options.shards);
-    // Nodes that start together send each other `Hello`, so each must be able to respond before it has replicas.
+    // Start the RPC server before the replicas. Nodes that start together send each other `Hello`, so each must be able
+    // to respond before it has replicas.
     let answering = RpcServer::start(listener, us.clone(), replicas, questions.clone(), places, clock.clone());
     tonic.check_accepted_by_peers().await?;
     tonic.follow_peers();

@@ -1,7 +1,7 @@
 //! Read-only recovery mode (`--read-around-damage`): serves the intact part of each shard's log.
 //!
 //! Invariants: no entry is appended or purged, and no segment is written or compacted. Raft does not run, and every
-//! proposal is refused. The state served is one that every replica once had, and records are served as they were
+//! proposal is refused. The node serves a past state that every replica went through, and serves records as they were
 //! written.
 
 use std::collections::BTreeSet;

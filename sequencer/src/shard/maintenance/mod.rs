@@ -52,8 +52,8 @@ pub(crate) struct Maintenance {
 }
 
 impl Maintenance {
-    /// Creates the node's maintenance, which answers other nodes through `requests` from now on. `transport` is `None`
-    /// on a standalone node.
+    /// Creates the node's maintenance service. From now on it answers the requests from other nodes that arrive through
+    /// `requests`. `transport` is `None` on a standalone node.
     pub(crate) fn new(
         node: NodeId,
         journal: Journal,

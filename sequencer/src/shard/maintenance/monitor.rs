@@ -75,7 +75,7 @@ impl Monitor {
         log_changes(maintenance.node.0, before, now);
     }
 
-    /// Commits a no-op command in the background, so that every node's journal syncs.
+    /// Commits a no-op command in the background, to make every node sync its journal.
     fn cause_sync(&self) {
         if let Some(shard) = self.probed.upgrade() {
             runtime::spawn(async move { drop(shard.execute(Command::Probe).await) });

@@ -108,7 +108,7 @@ fn read_manifest(disk: &dyn Disk, shard: ShardId) -> logstore::Result<Vec<u8>> {
 
 fn read_chunk(disk: &dyn Disk, chunk: &ChunkRequest) -> logstore::Result<Vec<u8>> {
     let SegmentId { first, last, level, identity } = chunk.segment;
-    // A file's name does not depend on its log indexes.
+    // Use 0 for the log indexes, because a segment file's name does not depend on them.
     let span = Span { shard: chunk.shard, first, last, level, after: LogIndex(0), upto: LogIndex(0) };
     let path = format!("{}/{}", shard_dir(chunk.shard), file_name(&span, &identity));
     SegmentSet::read_for_repair(disk, &path, chunk.file_bytes, chunk.offset, chunk.len.min(CHUNK_BYTES_MAX) as usize)

@@ -21,8 +21,9 @@ use crate::runtime::{self, CpuTimeCounter, Instant};
 use crate::shard::core::ShardCore;
 use crate::shard::sealing::{RateLimiter, rewrite_manifest_if_corrupt};
 
-/// The time from a start to the first automatic scrub, unless the interval between scrubs is shorter. A node is busy
-/// catching up at first. Waiting a whole interval would never scrub a node that restarts often.
+/// The delay from startup to the first automatic scrub, unless the interval between scrubs is shorter. The scrub does
+/// not start at once, because a node is busy catching up at first. It does not wait a whole interval, because a node
+/// that restarts often would then never be scrubbed.
 const FIRST_SCRUB_DELAY: Duration = Duration::from_secs(600);
 /// The rate limit until one is configured.
 const BYTES_PER_SECOND_DEFAULT: u64 = 16 << 20;

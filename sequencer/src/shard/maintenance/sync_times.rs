@@ -55,8 +55,8 @@ impl SyncTimes {
         sorted.get(sorted.len() / 2).copied()
     }
 
-    /// The sync time above which most peers are too slow for this disk to count as slow. `None` if this disk is fast
-    /// whatever the peers report. `is_slow` is the previous verdict.
+    /// The threshold for the peers' sync times. If most peers are slower than this, this node's disk does not count as
+    /// slow. `None` if this disk is fast enough whatever the peers report. `is_slow` is the previous verdict.
     pub(super) fn peer_limit(&self, is_slow: bool) -> Option<Duration> {
         let (own, (threshold, factor)) = match is_slow {
             true => (self.median()?, STAYS_SLOW),

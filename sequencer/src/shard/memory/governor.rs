@@ -56,7 +56,8 @@ pub(super) struct MemoryGovernor {
     /// The proposals in flight. Each future returns the index of its shard.
     proposals: FuturesUnordered<BoxFuture<'static, usize>>,
     measured_at: Instant,
-    /// When messages were last being refused, or `None` if the end of those refusals has been logged.
+    /// The last time at which messages were being refused for lack of memory. `None` once the end of that period has
+    /// been logged.
     refused_at: Option<Instant>,
 }
 

@@ -1,8 +1,8 @@
 //! Predicts how much more memory the current load is about to take, from how fast memory use has been growing.
 //!
-//! Caches must not fill memory that a burst of messages will need a few seconds later. Evicting their entries would not
-//! give all of it back: small, long-lived objects are allocated in between the entries, and keep the allocator's pages
-//! resident.
+//! Caches must not fill memory that a burst of messages will need a few seconds later. Evicting cache entries at that
+//! point would not free all of that memory, because small, long-lived objects are allocated between the entries and
+//! keep the allocator's pages resident.
 
 use std::time::Duration;
 

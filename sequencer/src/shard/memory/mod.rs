@@ -36,8 +36,8 @@ pub struct MemoryBudget {
     pub shared_bytes: u64,
     /// The resident size of the process above which caches shrink further.
     pub resident_bytes_max: u64,
-    /// The resident size at which the fewest messages are held in memory. The closer the process gets to it from
-    /// `resident_bytes_max`, the earlier new messages are refused.
+    /// The resident size at which the limit on messages held in memory is at its lowest. As the resident size grows
+    /// from `resident_bytes_max` towards this value, new messages are refused sooner and sooner.
     pub resident_bytes_critical: u64,
     /// Reads the resident size of the process.
     pub resident_bytes: fn() -> Option<u64>,
@@ -113,7 +113,7 @@ pub struct MemoryUsage {
 pub(super) struct MemoryBudgetState {
     /// The block cache. `None` in read-only recovery mode.
     pub(super) blocks: Option<Arc<BlockCache>>,
-    /// The last measurement; `None` without a budget.
+    /// The latest measurement of memory usage. `None` if there is no memory budget.
     usage: Option<Arc<Mutex<MemoryUsage>>>,
 }
 

@@ -101,7 +101,7 @@ impl IdLookups {
         }
     }
 
-    /// Discards all lookups, because no command waits for them any more.
+    /// Discards all message id lookups. Called when no command is waiting for them any more.
     pub(super) fn clear(&mut self) {
         self.reads.clear();
     }

@@ -55,7 +55,7 @@ pub(crate) struct ProposerTask {
     handed_over: SubmittedEntries,
 }
 
-/// Entries handed to Raft in one term.
+/// The log entries that were submitted to Raft in one term.
 #[derive(Default)]
 struct SubmittedEntries {
     term: u64,
@@ -141,7 +141,7 @@ impl ProposerTask {
         self.proposer.in_flight.load(Ordering::Acquire) >= self.proposer.limits.entries_in_flight
     }
 
-    /// Sleeps until there is work, without missing a proposal that arrives just before.
+    /// Sleeps until there is work. A proposal that arrives just before the task goes to sleep still wakes it.
     async fn wait_for_work(&mut self) {
         self.proposer.idle.store(true, Ordering::SeqCst);
         let quiet = self.proposer.queue.lock().waiting.is_empty();

@@ -59,7 +59,7 @@ struct RequestedLocations {
 }
 
 /// Maximum attempts for a read whose entries were moved to a segment file and purged from the journal while it ran. The
-/// journal keeps sealed entries until the following seal, so even one retry is rare.
+/// journal keeps such entries until the next segment is written, so even one retry is rare.
 const READ_ATTEMPTS_MAX: usize = 3;
 
 /// Reads the requested records that exist, in ascending order.

@@ -38,7 +38,7 @@ impl RemovalFilter {
         head.expires = self.expiry_time(&head, &body);
         let is_gone = |seq| self.upkeep.as_ref().is_some_and(|upkeep| upkeep.has_removed(seq));
         let erased = !head.kind.is_made() && self.erasures.has_removed(head.sender, head.index);
-        // A message's edits and reactions are hidden with it.
+        // When a message is removed, its edit and reaction records are hidden too.
         let changes_removed = || changed_by(head.kind, &body).is_some_and(is_gone);
         if erased || is_gone(head.seq) || head.has_expired(self.now) || changes_removed() {
             head.body = BodyPlace::Removed;

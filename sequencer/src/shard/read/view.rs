@@ -18,7 +18,7 @@ use crate::{Error, Result, runtime};
 /// because a read restarts whenever the segment files change, which happens every few seconds.
 const READ_ATTEMPTS_MAX: usize = 32;
 
-/// The result of a complete read, or the rows that it lacked.
+/// The result of a read if it completed, or else the rows that must first be loaded from disk.
 type ReadAttempt<T> = std::result::Result<T, Missing>;
 
 impl ShardCore {

@@ -99,7 +99,8 @@ pub(crate) struct Sealing {
     published: Notify,
     dropping: Mutex<RemovedDataCleanupProgress>,
     erasure: ErasureProgress,
-    /// Callers waiting for the segment set, each with the number of the seal that must be published first.
+    /// Callers waiting for the segment set, each with the number of the `Seal` command whose segment file must be
+    /// published first.
     wanted: Mutex<Vec<(u64, oneshot::Sender<Arc<SegmentSet>>)>>,
 }
 
@@ -122,7 +123,7 @@ struct SealProgress {
     unneeded: LogIndex,
     /// The current run of consecutive failures to write a segment file, if any.
     seals: Option<FailureStreak>,
-    /// The number of failed sealing attempts since startup.
+    /// The number of failed attempts since startup to seal (write journal entries to a segment file).
     failures: u64,
     /// The error that blocks merges, if any.
     merges: Option<String>,

@@ -147,8 +147,8 @@ impl ShardState {
         self.emit(conversation, effect, out);
     }
 
-    /// Tells the two users' 1:1 conversation again which of them may write in it. Does nothing if that conversation has
-    /// not been opened yet.
+    /// Sends a 1:1 conversation an update of which of its two users may write in it. Does nothing if that conversation
+    /// has not been opened yet.
     pub(in crate::state) fn resend_direct_write_permissions(
         &mut self,
         home_of: UserId,

@@ -37,7 +37,7 @@ pub(in crate::state) struct ValidatedRecord {
 }
 
 impl ShardState {
-    /// Applies one entry of commands. The only way state changes.
+    /// Applies one log entry of commands. This is the only way that the shard's state changes.
     ///
     /// # Panics
     ///

@@ -5,11 +5,11 @@
 //! | `apply` | Turns an entry into outcomes, and runs the checks that every command passes first |
 //! | `keys` | The rows that a command touches, which are known before it is applied |
 //! | `dedup` | The recently accepted message ids |
-//! | `effect` | Outboxes and inboxes, which apply each effect between shards once and in order |
+//! | `effect` | Outboxes and inboxes, which apply each cross-shard message once and in order |
 //! | `memory`, `source` | Which rows are in memory, and the interface to those that are only in files |
 //! | `view`, `member_index` | Reads of a state whose rows may be in files; the index of memberships |
-//! | `prefetch_sends`, `prefetch_user` | CPU cache prefetching for apply and for attach |
-//! | `frozen`, `rebuild` | A generation's rows at its `Seal`; a state rebuilt from sealed rows |
+//! | `prefetch_sends`, `prefetch_user` | CPU cache prefetching for applying sends and for subscribing a user |
+//! | `frozen`, `rebuild` | The changed rows that a `Seal` command writes to a segment; rebuilding a state from segments |
 //! | `digest` | A hash of the state that is equal on all replicas |
 
 pub(super) mod apply;

@@ -113,8 +113,9 @@ impl ShardState {
         Ok(outcome)
     }
 
-    /// Checks permissions. The owner and admins add and remove members, but admins can remove only ordinary members.
-    /// Anyone may leave, and may join if the group admits them.
+    /// Checks that the actor may make this membership change. The owner and admins may add and remove members, but
+    /// admins can remove only ordinary members. Anyone may leave, and anyone may join if the group's settings admit
+    /// them.
     fn authorise_change(&self, change: &GroupChange, settings: Option<&GroupSettings>) -> Result<(), Refusal> {
         let role = |user: UserId| Some(self.member(change.group, user).filter(|row| row.is_active())?.role);
         if !change.add.is_empty() && settings.is_some_and(|settings| settings.is_dissolved) {
@@ -132,7 +133,8 @@ impl ShardState {
             let why_not = if change.link.is_some() { Refusal::NoSuchLink } else { Refusal::NotMember };
             return if joins && settings.is_some_and(lets_in) { Ok(()) } else { Err(why_not) };
         };
-        // Another of the user's devices has already joined.
+        // The user is already a member, so another of their devices joined first. Joining by link again is not an
+        // error.
         if joins && change.link.is_some() {
             return Ok(());
         }

@@ -171,7 +171,8 @@ impl ShardState {
         Outcome::Sent(self.append_generated_record(key, RecordKind::REACTED, asked, body.encode(), offset, out))
     }
 
-    /// The result for a retried edit or reaction. `None` if its id was not accepted before.
+    /// If an edit or reaction is a retry of one that was already accepted, returns the result to report for it. Returns
+    /// `None` if its id is new.
     fn retry_outcome(&self, key: &MessageKey, asked: BodyHash) -> Result<Option<Outcome>, Refusal> {
         self.check_shard_owns_conversation(key.conversation)?;
         self.check_not_hidden_by_import(key.conversation)?;

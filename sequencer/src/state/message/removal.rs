@@ -113,8 +113,8 @@ impl ShardState {
         self.own.erasures.begin(Erasure { user, upto: index, asked }).map(|()| Outcome::Done)
     }
 
-    /// Forces the change being applied to reach the segment files. It adds to the count of bytes waiting to be written
-    /// to a segment, so that a segment is written however few entries are waiting.
+    /// Ensures that the change being applied is written to a segment file. It does so by raising the count of bytes
+    /// waiting to be written, so that a segment is written even if few entries are waiting.
     pub(in crate::state) fn force_next_segment_write(&mut self) {
         self.unsealed_bytes += UNSEALED_RECORD_OVERHEAD_BYTES;
     }

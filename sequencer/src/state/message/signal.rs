@@ -50,7 +50,7 @@ impl ShardState {
             let same = body.header_fields(&body.encode()).3 == hash;
             return if same { Ok(Outcome::Sent(stored)) } else { Err(Refusal::IdempotencyConflict) };
         }
-        // A request id older than the dedup window is refused as expired instead of being looked up in segment files,
+        // Refuse a request id older than the dedup window as expired, instead of looking it up in segment files,
         // because these notifications are short-lived.
         self.dedup.admit(request, self.own.time, 0).map_err(|refusal| match refusal {
             Refusal::Retry => Refusal::Expired,
@@ -119,8 +119,8 @@ impl ShardState {
     }
 
     /// Appends a notification to the user's system log. An unsolicited notification is skipped if the user has reached
-    /// the limit of unread notifications. The request that caused it still stands, and is listed in the user's contacts
-    /// or in the group.
+    /// the limit of unread notifications. The request that caused it remains pending, and is still listed in the user's
+    /// contacts or in the group.
     fn append_signal_unless_full(&mut self, user: UserId, signal: &SignalBody, out: &mut Applied) {
         if !signal.news.is_spammable() || self.unread_signals(user) < UNREAD_SIGNALS_MAX {
             self.append_signal(user, signal, out);

@@ -51,7 +51,7 @@ const PAGES_ZEROED_PER_WRITE: usize = 256;
 /// The reason why a file cannot be opened as a store.
 #[derive(Debug)]
 pub(super) enum OpenStoreError {
-    /// Both headers fail their checksums, or they belong to another shard, or pages are missing.
+    /// The file is damaged: both headers fail their checksums, or they belong to another shard, or pages are missing.
     Damaged(String),
     /// The file was written by a newer version.
     Newer { found: u32, known: u32 },
@@ -295,7 +295,7 @@ fn encode_header(head: &FileHeader, generation: u64, shard: ShardId) -> [u8; HEA
     bytes
 }
 
-/// Decodes a header. `Ok(None)` if it fails to verify.
+/// Decodes a file header. Returns `Ok(None)` if the header fails verification.
 fn decode_header(bytes: &[u8; HEADER_BYTES], shard: ShardId) -> Result<Option<FileHeader>, OpenStoreError> {
     let Some(head) = verify_checksum(bytes, 0).filter(|head| head[..8] == MAGIC) else { return Ok(None) };
     let u64_at = |at: usize| u64::from_le_bytes(*head[at..].first_chunk().expect("the offset is inside the header"));

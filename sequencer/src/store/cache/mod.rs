@@ -74,7 +74,7 @@ pub struct Opened {
 /// or none.
 pub struct StateCache {
     place: StoreLocation,
-    /// `None` once the store is closed or discarded.
+    /// The underlying database. `None` once the store is closed or discarded.
     database: Option<Database>,
     mark: Mutex<Mark>,
     /// The corruption found, if any. From then on nothing is read or written.

@@ -110,7 +110,8 @@ async fn create_key(args: CreateArgs, globals: &Globals, printer: &mut Printer) 
     printer.flush()
 }
 
-/// Gives advice for a key's name that is taken. The general advice for `name_taken` is about accounts.
+/// Adds specific advice when a service key's name is already taken, because the general advice for `name_taken` is
+/// about accounts.
 fn explain_creation_error(error: Error) -> Failure {
     if matches!(&error, Error::Refused(refusal) if refusal.code() == Some(Code::NameTaken)) {
         return Failure::Refused(anyhow::anyhow!("{error}; choose another name, or revoke that key first"));

@@ -79,7 +79,7 @@ pub struct Request {
 }
 
 impl NodeArgs {
-    /// The request to return the node to service.
+    /// Builds the request that returns the node to service.
     pub fn cancel(self) -> Request {
         Request { action: NodeAction::Cancel, target: self }
     }
@@ -120,7 +120,7 @@ impl ReplaceArgs {
     }
 }
 
-/// Output row for a node's state and the progress of its change.
+/// Output row for a node's state and the progress of its membership change, such as joining or being removed.
 #[derive(Serialize)]
 pub(super) struct ChangeRow {
     node: u64,
@@ -204,7 +204,7 @@ impl Request {
         let (mut answered, mut stage) = (Instant::now(), String::new());
         loop {
             match connection.node_change(accepted.node).await {
-                // The server that answers may not have applied the change yet.
+                // Keep polling, because the server that answered may not have applied the change yet.
                 Ok(change) if change.map_version < accepted.map_version && change.state != "removed" => {}
                 Ok(change) if change.is_finished => return Ok(change),
                 Ok(change) => {

@@ -267,8 +267,8 @@ fn node_row(report: NodeReport) -> NodeRow {
     }
 }
 
-/// The unfinished changes. While the shards change their members, every node is affected, so active nodes are listed
-/// only if no other node explains the change.
+/// Builds the rows for unfinished membership changes. Every node is affected while the shards change their members, so
+/// nodes in the active state are listed only if no other node accounts for the change.
 fn change_rows(reports: &[NodeReport]) -> Vec<ChangeRow> {
     let changes = reports.iter().filter_map(|report| report.membership.as_ref()).filter(|change| !change.is_finished);
     let is_bystander = |change: &&NodeChange| change.state == "active" && change.shards_done < change.shards;

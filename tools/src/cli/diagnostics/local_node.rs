@@ -21,7 +21,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The metrics of a node with 4,096 shards are far smaller.
 const PAGE_BYTES_MAX: usize = 64 << 20;
 
-/// What is known about the process that a configuration describes.
+/// What is known about the local server process that a given configuration belongs to.
 pub(super) struct LocalNode {
     pub(super) config: Config,
     /// The state of the data directory. `None` for a standalone gateway, which has none.
@@ -91,8 +91,8 @@ impl LocalNode {
     }
 }
 
-/// Whether a process of this machine listens on `address`. Binding a low port may be forbidden to this user, but that
-/// error too occurs only for an address of this machine.
+/// Whether a process on this machine listens on `address`, tested by trying to bind it. A permission error (for a low
+/// port) also counts as in use, because it too occurs only for an address of this machine.
 fn is_in_use_here(address: SocketAddr) -> bool {
     TcpListener::bind(address)
         .is_err_and(|error| matches!(error.kind(), ErrorKind::AddrInUse | ErrorKind::PermissionDenied))

@@ -6,10 +6,11 @@ use tokio::time::{MissedTickBehavior, interval};
 /// Keep-alive messages per watchdog period, so that a late one does not get the process killed.
 const KEEP_ALIVES_PER_PERIOD: u32 = 3;
 
-/// Reports that the process accepts clients, and starts to feed the unit's watchdog, if it has one.
+/// Reports to systemd that the process accepts clients, and starts sending keep-alive messages to the unit's watchdog,
+/// if it has one.
 ///
 /// The keep-alive messages come from the runtime that serves clients, so they stop if it hangs. They do not depend on
-/// the shards: a restart cannot bring back a missing majority.
+/// the health of the shards, because restarting this process cannot bring back a missing majority.
 pub fn report_ready() {
     notify(NotifyState::Ready);
     let Some(period) = sd_notify::watchdog_enabled().filter(|period| !period.is_zero()) else { return };

@@ -204,7 +204,7 @@ impl ProfileTokenSource {
         }
         let seen = profile.access_token;
         let (profiles, name) = (self.saved.profiles.clone(), self.saved.name.clone());
-        // Another command of the same user may be refreshing the tokens concurrently.
+        // Lock the profile, because another command of the same user may be refreshing the tokens concurrently.
         let lock = tokio::task::spawn_blocking(move || profiles.lock(&name)).await??;
         let mut profile = self.load()?;
         if profile.access_token == seen || !has_fresh_access_token(&profile) {

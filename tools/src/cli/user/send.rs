@@ -146,7 +146,8 @@ pub async fn run(mut args: Args, globals: &Globals, printer: &mut Printer) -> Re
     let (queue, unprinted) = mpsc::channel(UNPRINTED_ACKS_MAX);
     let giving = async {
         let messages = MessageSubmitter { conversation, kind, extras, sender, queue };
-        // An attachment without text is also a message.
+        // Read from stdin only if there is neither text nor an attachment, because an attachment without text is a
+        // valid message.
         if args.text.is_empty() && args.media.is_empty() {
             messages.submit_lines(TypedLines::of(std::io::stdin())).await
         } else {
@@ -230,7 +231,7 @@ impl MessageSubmitter {
             conversation: self.conversation,
             client_msg_id: id.map_or_else(|| clock.id(), |id| ClientMsgId(id.as_u128())),
             kind: self.kind,
-            // Leave invalid UTF-8 for the server to refuse, message by message.
+            // Do not check the text for invalid UTF-8 here. The server refuses each such message individually.
             content: Bytes::from(text),
             extras: self.extras.clone(),
         }

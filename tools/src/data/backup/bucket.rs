@@ -103,7 +103,8 @@ impl Bucket {
         let mut upload = client.run(client.store.put_multipart(&object))?;
         let uploaded = client.upload_parts(&mut *upload, &mut file);
         if uploaded.is_err() {
-            // The first error is the one to report. If this request fails too, the store keeps the invisible parts.
+            // Ignore a failure to abort the upload, because the original error is the one to report. If the abort
+            // fails, the store keeps the uploaded parts, which are not visible as objects.
             let _ = client.run(upload.abort());
         }
         uploaded

@@ -190,8 +190,8 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
     }
 }
 
-/// Takes a backup from the first server that completes it. Replicas have identical segments, so each attempt reuses the
-/// files of those before it.
+/// Takes a backup, trying the servers in turn until one completes it. Replicas have identical segment files, so each
+/// attempt reuses the files that earlier attempts fetched.
 fn save_from_any_server(args: &SaveArgs, globals: &Globals) -> Result<CompletedBackup, Failure> {
     if args.link && bucket::as_url(&args.path).is_some() {
         return Err(Failure::Usage("--link requires a backup directory, not an S3 store".into()));
@@ -219,7 +219,8 @@ pub fn save(
 ) -> Result<CompletedBackup, Failure> {
     let reservation = store.reserve()?;
     let (mut saves, number) = (store.saves()?, reservation.number);
-    // In a bucket, a concurrent backup with a higher number may have finished already.
+    // In an S3 bucket, a concurrent backup with a higher number may have finished already. Consider only the earlier
+    // backups.
     saves.retain(|save| save.save < number);
     let runtime = export::runtime()?;
     let (remote, sets) = export::cut(admin, globals, runtime.handle(), points == RestorePoints::Between, limit)?;

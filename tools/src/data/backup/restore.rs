@@ -160,7 +160,7 @@ pub fn run(args: Args, printer: &mut Printer) -> Outcome {
     })
 }
 
-/// Loads the configuration of the new cluster's first node, and checks that the backup can become a cluster.
+/// Loads the configuration of the new cluster's first node, and checks that the backup can be restored as a cluster.
 fn load_cluster_config(
     file: PathBuf,
     data_dir: &Path,

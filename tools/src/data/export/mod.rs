@@ -241,7 +241,7 @@ fn write_jsonl_file(path: &Path, sets: &[Arc<SegmentSet>], selection: &Selection
         Ok(written)
     });
     if written.is_err() {
-        // The partial file is useless. If it cannot be removed, its name marks it as temporary.
+        // Remove the partial file, which is useless. Ignore a failure, because the file's name marks it as temporary.
         let _ = std::fs::remove_file(&draft);
     }
     Ok(written.with_context(|| format!("cannot write {}", path.display()))?)

@@ -17,7 +17,7 @@ use crate::data::backup::{self, store::Store};
 use crate::data::jsonl::verify::{Verified, verify};
 use crate::data::jsonl::{self, Selection};
 
-/// Maximum size of the temporary copy.
+/// Maximum size of the temporary file to which an import's input is copied.
 const COPY_BYTES_MAX: u64 = 1 << 40;
 
 /// Verifies the input, and returns it as a seekable file of JSON lines together with a summary of its contents.

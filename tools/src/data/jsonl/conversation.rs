@@ -80,7 +80,7 @@ pub struct Keep {
 pub struct Retention {
     /// Records older than this may be trimmed.
     pub age_ms: u64,
-    /// Number of newest records to keep.
+    /// The number of records to keep, counting back from the newest.
     pub records: u64,
 }
 

@@ -24,8 +24,8 @@ impl Expired {
         self.now = self.now.max(time);
     }
 
-    /// Removes the body of `record` if it is an expired message, or changes an expired message. Records must be passed
-    /// in order.
+    /// Removes the body of `record` if it is an expired message, or is an edit of or reaction to an expired message.
+    /// Records must be passed in order.
     pub fn hide(&mut self, lifetimes: &[Lifetime], record: &mut SealedRecord) {
         if self.conversation != Some(record.conversation) {
             (self.conversation, self.newest) = (Some(record.conversation), vec![SeqId(0); lifetimes.len()]);

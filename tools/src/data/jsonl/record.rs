@@ -42,7 +42,7 @@ pub struct Record {
     /// The body in base64, for a record that is not a text message.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub body: Option<Base64>,
-    /// The body was removed.
+    /// Whether the record's body was removed.
     #[serde(skip_serializing_if = "is_false", default)]
     pub removed: bool,
 }

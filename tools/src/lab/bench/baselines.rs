@@ -25,9 +25,9 @@ pub struct SyncBaseline {
     pub block_bytes: usize,
     /// Blocks written and synced per second.
     pub blocks_per_s: f64,
-    /// Median latency per block.
+    /// The median time to write and sync one block, in microseconds.
     pub p50_us: f64,
-    /// 99th percentile of latency per block.
+    /// The 99th percentile of the time to write and sync one block, in microseconds.
     pub p99_us: f64,
 }
 
@@ -106,7 +106,7 @@ pub fn loopback_round_trip_us() -> std::io::Result<f64> {
         latency.record(before.elapsed().as_nanos() as u64);
     }
     drop(near);
-    // The thread exits when the connection closes.
+    // Wait for the echo thread, which exits when the connection closes.
     let _ = echo.join();
     Ok(latency.percentiles().p50 * 1e3)
 }

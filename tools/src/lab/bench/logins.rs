@@ -81,7 +81,7 @@ struct Report {
     others: u64,
     /// Number of periods with logins, which equals the number of periods without logins.
     turns: usize,
-    /// Message latency across all periods.
+    /// The latency of the messages sent alongside the logins, across all measurement periods.
     beside: SideLoadReport,
     gates: Vec<Gate>,
 }

@@ -67,7 +67,7 @@ pub fn measure(dir: &Path, rate: f64, seconds: f64) -> anyhow::Result<QuorumBase
     let before = StealTime::now();
     let ms = measure_echo_latency(first.address, rate, seconds)?;
     let stolen = StealTime::now().share_since(before);
-    // The measurement has closed its connection, which makes the echo processes exit one after another. Collect their
+    // The benchmark has closed its connection, which makes the echo processes exit one after another. Collect their
     // sync durations.
     let mut times = Vec::new();
     for process in [first].into_iter().chain(others) {

@@ -67,7 +67,7 @@ struct ReplicationReport {
     alone: Report,
     /// Results of the cluster at the maximum rate, with 64 messages per frame.
     cluster: Report,
-    /// The cluster's throughput divided by the single node's.
+    /// The cluster's throughput divided by that of a single standalone node.
     of_alone: f64,
     /// Results of the cluster with one message per frame, at a fixed rate.
     single: Report,

@@ -134,7 +134,7 @@ struct CatchUpData {
     records: Vec<Record>,
 }
 
-/// Sends hello, the only request, and collects pushes until the connection is caught up.
+/// Sends `hello` and no other request, then collects pushes until the connection is caught up.
 async fn connect_and_catch_up(reader: &Reader, cursor: Option<proto::Cursor>) -> Result<CatchUpData, Failure> {
     let (connection, mut pushes) = Connection::connect(&reader.server, Options::default()).await?;
     let (token, bodies) = (reader.account.token.clone(), cursor.is_some());

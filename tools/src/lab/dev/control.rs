@@ -1,7 +1,8 @@
 //! The control port of a running dev cluster: one JSON request and one JSON response for each connection.
 //!
 //! The port is on loopback. Its address and a random secret are in `DIR/control.json`, which only its owner can read,
-//! and a request without that secret is dropped. A Unix socket would limit the length of the directory's path.
+//! and a request without that secret is dropped. A Unix socket is not used, because it would limit the length of the
+//! directory's path.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};

@@ -48,7 +48,7 @@ impl ChildNode {
         Ok(node)
     }
 
-    /// Like `start`, but does not wait.
+    /// Like `start`, but does not wait for the process to become ready.
     pub fn spawn(
         data_dir: &Path,
         listen: SocketAddr,

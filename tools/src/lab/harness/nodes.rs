@@ -20,7 +20,7 @@ use sequencer::Level;
 use super::child::{ChildNode, Setting, free_port};
 use super::ports::{Listener, Ports};
 
-/// Long enough that a dev cluster's certificates never need renewal.
+/// Lifetime of a dev cluster's certificates. It is long enough that they never need renewal.
 const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// The directory, addresses and arguments needed to start one cluster node.

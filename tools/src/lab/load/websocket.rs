@@ -30,7 +30,7 @@ pub struct Framing {
 }
 
 impl Framing {
-    /// Makes the handshake, blocking until it is answered. The socket is non-blocking afterwards.
+    /// Performs the WebSocket handshake, blocking until the server responds. The socket is non-blocking afterwards.
     pub fn handshake(mut socket: &TcpStream) -> io::Result<Framing> {
         socket.set_nonblocking(false)?;
         socket.set_read_timeout(Some(HANDSHAKE_TIMEOUT))?;

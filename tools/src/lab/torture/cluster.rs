@@ -43,7 +43,7 @@ pub struct Cluster {
 
 /// The means to put a new node at the position of an old one.
 struct Turnover {
-    /// The machine on which the next node will join, or on which a node is leaving.
+    /// The spare machine: the one on which the next node will join, or on which a departing node still runs.
     spare: Node,
     /// Gives each position a client address that outlasts its nodes.
     load_balancer: LoadBalancer,
@@ -285,8 +285,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts a new node on the spare machine and puts it at a position. The node that was there keeps running, and its
-    /// machine becomes the spare one.
+    /// Starts a new node on the spare machine, to replace the node at position `replica` in the test cluster. The
+    /// replaced node keeps running, and its machine becomes the spare one.
     pub fn start_successor(&mut self, replica: Replica) -> anyhow::Result<()> {
         let turnover = self.turnover.as_mut().context("the run has no spare machine")?;
         let position = self.nodes.get_mut(usize::from(replica.0) - 1).context("there is no such node")?;
@@ -296,14 +296,16 @@ impl Cluster {
         self.start_joining(replica, id)
     }
 
-    /// Starts the node at a position with an empty data directory. It joins through the other nodes, with the id `id`.
+    /// Starts a node with an empty data directory at position `replica` in the test cluster. It joins through the other
+    /// nodes, with the id `id`.
     pub fn start_joining(&mut self, replica: Replica, id: NodeId) -> anyhow::Result<()> {
         let others = self.nodes.iter().zip(1..).filter(|(_, position)| *position != replica.0);
         let (seeds, dir): (Vec<_>, _) = (others.map(|(node, _)| node.peer_address()).collect(), self.data_dir());
         self.node(replica)?.start_joining(&dir, id, &seeds)
     }
 
-    /// Sends new connections of a position's clients to the node that is there now.
+    /// Points the load balancer's port for `replica` at the node that now fills that position in the test cluster.
+    /// Affects only new client connections.
     pub fn redirect_clients(&mut self, replica: Replica) -> anyhow::Result<()> {
         let listen = self.node(replica)?.listen();
         self.turnover()?.load_balancer.redirect(usize::from(replica.0) - 1, listen);

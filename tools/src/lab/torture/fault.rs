@@ -20,9 +20,9 @@ pub enum FaultKind {
     PauseGateway,
     /// A network partition that isolates a node from the other nodes, in one direction or both.
     Partition,
-    /// kill -9, with the loss of all unsynced data.
+    /// Kills a node with kill -9, and discards all its unsynced data.
     Power,
-    /// kill -9 of all nodes at once, with the loss of all unsynced data.
+    /// Kills all nodes at once with kill -9, and discards all unsynced data.
     PowerAll,
     /// Every fsync fails. The node must exit by itself, and is then restarted.
     SyncFails,
@@ -30,7 +30,7 @@ pub enum FaultKind {
     SyncLies,
     /// Delays every fsync by 200 ms. The node is expected to give up its leaderships, and to recover by itself.
     SlowDisk,
-    /// The node's disk has no free space. The node must give up its leaderships, and recover by itself.
+    /// The node's disk has no free space. The node must stop leading its shards, and recover without an operator.
     FullDisk,
     /// Bytes of a segment file are overwritten. The node must replace the file with a peer's copy.
     CorruptSegment,
@@ -44,7 +44,7 @@ pub enum FaultKind {
     Drain,
     /// kill -9 and the loss of the whole data directory, then `skein cluster replace` and a join under the same id.
     LostDisk,
-    /// A restart on another peer port.
+    /// Restarts a node with a different port for connections from its peers.
     NewAddress,
 }
 
@@ -87,7 +87,8 @@ impl FaultKind {
 
     /// Returns the minimum number of nodes for this fault to be meaningful.
     pub fn nodes_min(self) -> u16 {
-        // These faults need peers: to be partitioned from, to take over work, or to restore lost data.
+        // These faults need other nodes: for the node to be partitioned from, to take over its work, or to restore its
+        // lost data.
         if matches!(self, FaultKind::Partition | FaultKind::SyncLies) || self.is_procedure() { 3 } else { 1 }
     }
 

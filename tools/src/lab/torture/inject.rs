@@ -32,9 +32,9 @@ pub struct Injector {
     pub(super) may_overlap: bool,
     /// Whether nodes are also killed while they join or leave.
     pub(super) kills_changing_nodes: bool,
-    /// Held while a fault of the process is active.
+    /// One lock per process, held while a fault is active on that process.
     processes: Mutex<BTreeMap<Replica, Arc<AsyncMutex<()>>>>,
-    /// Held while a fault has destroyed a copy of the data.
+    /// Held from when a fault destroys one copy of the data until that fault is over.
     redundancy: AsyncMutex<()>,
 }
 

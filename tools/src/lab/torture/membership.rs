@@ -21,11 +21,12 @@ use super::plan::between;
 
 /// The test stores no media files, but the cluster cannot know that of a node that is down.
 const WITHOUT_MEDIA: &[&str] = &["--give-up-media"];
-/// The latest time at which a joining or leaving node is killed. Such a change takes a few seconds.
+/// Maximum delay between the start of a node's join or removal and killing that node. A join or removal takes a few
+/// seconds.
 const KILL_DELAY_MAX: Duration = Duration::from_secs(3);
 
 impl Injector {
-    /// Asks for a node's replacement, and then lets a new node join.
+    /// Requests that a node be replaced, and then lets a new node join as its replacement.
     pub(super) async fn replace_node(
         &self,
         replica: Replica,
@@ -125,7 +126,8 @@ impl Injector {
             with_cluster(&self.cluster, |cluster| cluster.spare()?.restart()).await?;
         }
         let status = self.retry(|| with_cluster(&self.cluster, |cluster| cluster.spare()?.exit_status())).await?;
-        // A node that starts after its removal refuses to run.
+        // If the node was restarted, accept a failure status too, because a node that starts after its removal refuses
+        // to run.
         let has_exited_properly = status.success() || is_restarted;
         with_cluster(&self.cluster, move |cluster| cluster.spare()?.ensure_has_left(has_exited_properly)).await
     }

@@ -145,7 +145,7 @@ impl Node {
                 ended => break ended,
             }
         };
-        // strace normally exits with the traced process.
+        // Kill strace in case it is still running. It normally exits with the traced process.
         let _ = (strace.kill(), strace.wait());
         if ended.and_then(|status| status.code()) != Some(EXIT_DISK_FAILED) {
             bail!("a sync failed, but the node did not exit with code {EXIT_DISK_FAILED}; exit status: {ended:?}");
@@ -260,7 +260,7 @@ impl Node {
     }
 }
 
-/// Joining, leaving and observing, for the faults that have several steps.
+/// Methods for joining, leaving and observing a node, used by the faults that have several steps.
 impl Node {
     /// Returns the node's id in its cluster.
     pub fn id(&self) -> NodeId {

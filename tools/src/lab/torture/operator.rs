@@ -65,7 +65,7 @@ impl Injector {
         Ok(())
     }
 
-    /// Asks a node for its own state in the cluster map.
+    /// Asks a node which state the cluster map records for that node.
     pub(super) async fn own_report(&self, replica: Replica) -> anyhow::Result<NodeChange> {
         let (id, server) = self.with_node(replica, |node| Ok((node.id(), node.listen()))).await?;
         let data_dir = with_cluster(&self.cluster, |cluster| Ok(cluster.data_dir())).await?;
@@ -78,7 +78,7 @@ impl Injector {
         timeout(REPORT_TIMEOUT, asked).await.with_context(|| format!("node {id} does not answer"))?
     }
 
-    /// Waits until a node's report on itself satisfies `is_reached`.
+    /// Waits until the state that a node reports for itself satisfies `is_reached`.
     pub(super) async fn until_reported(
         &self,
         replica: Replica,

@@ -98,7 +98,7 @@ pub enum NoPlan {
     NeedsNodes {
         /// The fault.
         kind: FaultKind,
-        /// The number of nodes that the run has.
+        /// The number of nodes in the test run.
         nodes: u16,
     },
     /// The fault targets a standalone gateway, but there is none.

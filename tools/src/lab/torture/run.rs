@@ -114,7 +114,8 @@ async fn run_load_and_faults(
             tokio::spawn(RollingUpgrade { older, nodes, gateways, cluster, recorder }.run(end))
         }
         None if args.allows_overlapping_faults() => {
-            // A schedule is carried out in full, however long that takes.
+            // With an explicit fault schedule there is no deadline: the schedule is carried out in full, however long
+            // that takes.
             let end = args.schedule.is_none().then_some(end);
             tokio::spawn(Injector::overlapping(cluster, recorder, &plan).inject_overlapping(plan, end))
         }

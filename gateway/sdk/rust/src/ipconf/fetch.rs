@@ -18,7 +18,8 @@ struct GatewayList {
     gateways: Vec<ListedGateway>,
 }
 
-/// Returns the first list that is not empty, or the reason why the first URL gave none.
+/// Returns the first non-empty gateway list that any URL provides. If there is none, returns the error from the first
+/// URL.
 pub(super) async fn fetch_from_any(urls: Vec<Url>, options: &Options) -> Result<Vec<ListedGateway>, String> {
     let http = http_client(options)?;
     let attempts = urls.into_iter().map(|url| fetch(http.clone(), url).boxed()).collect();

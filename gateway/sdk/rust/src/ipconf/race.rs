@@ -14,9 +14,9 @@ use crate::Error;
 /// How long a connection attempt runs before the next attempt starts in parallel.
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// Starts the attempts in order, each when an earlier one has failed or after [`HEAD_START`], and returns the first
-/// success. If all fail, returns the error of the earliest attempt that may succeed later, or else of the first.
-/// Returns `Err(None)` if there are no attempts.
+/// Races the attempts and returns the first success. They start in order: the next one starts when an earlier one
+/// fails, or after [`HEAD_START`]. If all fail, returns the earliest attempt's error that is retryable, or else the
+/// first attempt's error. Returns `Err(None)` if there are no attempts.
 pub(super) async fn first_success<T: Send + 'static>(
     attempts: Vec<BoxFuture<'static, Result<T, Error>>>,
 ) -> Result<T, Option<Error>> {

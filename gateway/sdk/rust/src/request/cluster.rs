@@ -36,7 +36,7 @@ pub struct NodeReport {
     pub connections: u64,
     /// The node's storage format versions ("levels"), if it answered.
     pub levels: Option<NodeLevels>,
-    /// The node's place in the cluster. `None` for a standalone node, and below format level 5.
+    /// The node's membership state in the cluster. `None` for a standalone node, and below format level 5.
     pub membership: Option<NodeChange>,
     /// The state of the node's disk and files. Empty if the node did not report it.
     pub health: NodeHealth,
@@ -134,7 +134,8 @@ pub struct TransferredLead {
     pub from: NodeId,
     /// The intended leader.
     pub to: NodeId,
-    /// Time until the new leader's first commit, or the reason the transfer failed.
+    /// The time from the start of the leadership transfer until the new leader's first commit, or the reason the
+    /// transfer failed.
     pub took: Result<Duration, String>,
 }
 

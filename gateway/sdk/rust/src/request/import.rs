@@ -20,7 +20,7 @@ pub struct ImportLook {
     pub conversations: Vec<ImportPlace>,
 }
 
-/// The state of a conversation that already exists on the server, as an import needs to know it.
+/// What an import needs to know about a conversation that already exists on the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ImportPlace {
     /// The conversation.

@@ -40,7 +40,7 @@ pub struct NodeChange {
     pub node: NodeId,
     /// "joining", "active", "draining", "drained", "retiring" or "removed".
     pub state: String,
-    /// What the change is doing, as text for operators.
+    /// The current stage of the membership change, as text for operators.
     pub stage: String,
     /// Whether no change of this node is in progress.
     pub is_finished: bool,
@@ -50,7 +50,7 @@ pub struct NodeChange {
     pub shards: u32,
     /// The nodes that the cluster's current replica plan makes Raft voters.
     pub voters: Vec<NodeId>,
-    /// Rises whenever the node joins with an empty disk.
+    /// The node's generation number, which increases whenever the node joins with an empty disk.
     pub generation: u32,
     /// Of two reports, the one with the higher version is newer.
     pub map_version: u64,
@@ -84,7 +84,8 @@ impl NodeMedia {
 }
 
 impl Connection {
-    /// Starts a change of a node, without waiting for its end. With `dry_run`, only checks that it would be accepted.
+    /// Starts a membership change for a node, without waiting for it to finish. With `dry_run`, only checks that it
+    /// would be accepted.
     pub async fn change_node(&self, node: NodeId, action: NodeAction, dry_run: bool) -> Result<NodeChange, Error> {
         let node = node.0;
         let change: proto::NodeChange = match action {

@@ -23,7 +23,7 @@ const LEAD_TIME_MAX: Duration = Duration::from_secs(60);
 /// The shortest wait before an attempt, which limits retries as the expiry approaches.
 const RENEWAL_DELAY_MIN: Duration = Duration::from_millis(500);
 
-/// The renewal of one connection's token.
+/// The state for renewing one connection's access token before it expires.
 pub(super) struct Renewal {
     pub(super) connection: Connection,
     pub(super) tokens: Arc<dyn TokenSource>,

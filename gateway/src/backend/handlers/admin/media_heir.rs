@@ -22,7 +22,8 @@ use crate::wire::proto::StoredMedia;
 /// Timeout for a node's answer, which takes a few hundred file system calls.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Turns the operator's choice into the disposition of `node`'s files. Refuses an heir that lacks some of them.
+/// Decides what happens to the media files of `node` when it is removed, from the operator's choice: another node
+/// (`heir`) takes them over, or they are given up. Refuses an `heir` that lacks some of the files.
 pub(super) async fn disposition(
     core: &LocalCore,
     node: NodeId,
@@ -100,7 +101,7 @@ async fn stored_on(core: &LocalCore, node: NodeId, media: Vec<u64>) -> Option<Ve
     Some(tokio::time::timeout(ANSWER_TIMEOUT, answer).await.ok()?.ok()?.media)
 }
 
-/// Answers another node's question about this node's files.
+/// Answers another node's query about the media files stored on this node.
 pub(crate) async fn stored_media_for_peer(core: &LocalCore, question: Bytes) -> Answer {
     let media = stored_here(core, parse::<StoredMedia>(question)?.media).await;
     let failed =

@@ -19,7 +19,7 @@ use crate::wire::proto;
 
 /// Retry delay while the cluster map has no leader: about the time of an election.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// The state of a node that is no longer in the cluster map.
+/// The state name reported for a node that is no longer in the cluster map.
 const REMOVED: &str = "removed";
 
 pub(crate) async fn drain(core: &LocalCore, _: Caller, body: Bytes) -> Answer {

@@ -395,7 +395,8 @@ impl Feed {
             self.positions.mark_pushed(span.conversation, span.seq);
             return RecordDeliveryDecision::Give;
         }
-        // The sender learns of this record from the send's response, so it gets no copy.
+        // The sender learns of this record from the response to its send request, so the record is not pushed to it as
+        // well.
         self.positions.mark_own_record_skipped(span.conversation, span.seq);
         self.own.track_own_record(slot, index);
         RecordDeliveryDecision::Skip

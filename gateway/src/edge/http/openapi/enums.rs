@@ -27,7 +27,7 @@ enum Values {
     Strings(fn() -> Vec<&'static str>),
 }
 
-/// The name of the enum of error names, which exist only in JSON.
+/// The schema name of the enum that lists the error names. Error names exist only in the JSON form of the protocol.
 pub(super) const ERROR_NAME: &str = "ErrorName";
 
 #[rustfmt::skip]
@@ -136,7 +136,7 @@ impl NamedEnum {
         ENUMS.iter().find(|named| named.fields.contains(&path.as_str()))
     }
 
-    /// The enum's schema. Generators take the names of numbers from `x-enum-varnames`.
+    /// Builds the enum's schema. Code generators take the name of each numeric value from `x-enum-varnames`.
     pub(super) fn schema(&self) -> Json {
         let (numbers, names): (Vec<u32>, Vec<&str>) = match self.values {
             Values::Strings(list_strings) => return json!({"type": "string", "enum": list_strings()}),

@@ -42,7 +42,7 @@ enum Direction {
 }
 
 impl Schemas {
-    /// Classifies the messages by following the operation table.
+    /// Uses the operation table to work out which message types appear in requests and which in responses.
     pub(super) fn new() -> Schemas {
         let in_requests = collect_nested(Operation::requests().map(|it| schema::message(it.about().request)));
         let written = Operation::ALL.iter().map(|it| it.about()).map(|about| about.answer.unwrap_or(about.request));
@@ -172,7 +172,7 @@ fn scalar_schema(kind: &Kind) -> Json {
     }
 }
 
-/// Adds a text to a schema, unless the text is empty.
+/// Sets `key` to `text` in a schema, unless the text is empty.
 fn annotate(schema: &mut Json, key: &str, text: &str) {
     if !text.is_empty() {
         schema[key] = text.into();

@@ -1,11 +1,12 @@
-//! The local replica of the meta shard: opens or founds it, and publishes the map that it holds.
+//! This node's replica of the meta shard, which stores the cluster map. This module opens or creates the replica, and
+//! publishes its map to the rest of the node.
 //!
 //! Invariants:
 //!
-//! - Nothing of the meta shard is stored or sent before the cluster has reached format level 5.
-//! - Only a node whose peer list is still that of the founders initializes the Raft group, so every node that does so
-//!   names the same voters.
-//! - The peer list follows the map before that map is published.
+//! - No meta shard data is stored or sent before the cluster has reached format level 5.
+//! - A node initializes the Raft group only if its peer list is still the cluster's initial node list, so every node
+//!   that does so names the same voters.
+//! - The peer list is updated from a new map before that map is published.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use crate::shard::host::opening::ShardOpener;
 use crate::shard::host::{RunningTasks, SHUTDOWN_TRANSFER_TIMEOUT};
 use crate::{Command, Error, Level, MapStep, PeerList, Result, runtime};
 
-/// The running replica of the meta shard.
+/// This node's running replica of the meta shard, which stores the cluster map.
 pub(super) struct MetaReplica {
     pub(super) shard: Arc<Shard>,
     running: RunningTasks,
@@ -46,15 +47,17 @@ impl MetaReplica {
 }
 
 impl Membership {
-    /// Whether this node may have had a replica of the meta shard before this start. If the journal has data shards but
-    /// no meta shard, and the node has never seen a map, then it has not. Such a node need not ask its peers what it has
-    /// acknowledged, so a bare majority can found the meta shard.
+    /// Whether this node may have had a replica of the meta shard (which stores the cluster map) before this startup.
+    /// It cannot have had one if its journal has data shards but no meta shard, and it has never seen a cluster map.
+    /// Such a node need not ask its peers which entries it has acknowledged, so a bare majority of nodes is enough to
+    /// create the meta shard.
     pub(super) fn may_have_had_meta_replica(&self, opener: &ShardOpener) -> bool {
         let stored = opener.journal.shards();
         stored.is_empty() || stored.contains(&ShardId::META) || self.knows_of_a_map()
     }
 
-    /// Starts the local replica, once the cluster has a meta shard or may found one.
+    /// Starts this node's replica of the meta shard (which stores the cluster map), once that shard exists or the
+    /// cluster may create it.
     pub(super) async fn open_meta_replica(&self, opener: &ShardOpener, may_have_lost_log: bool) -> Result<MetaReplica> {
         if may_have_lost_log && self.identity.peers.current().nodes.len() > 1 {
             opener.detect_lost_entries(ShardId::META).await?;

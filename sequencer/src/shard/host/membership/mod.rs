@@ -36,13 +36,14 @@ use crate::runtime::{self, Task};
 use crate::shard::maintenance::Maintenance;
 use crate::shard::{Sequencer, Shard};
 
-/// The delay before a task checks again a condition that it waits for during a change, or repeats a failed step.
+/// During a membership change, the delay before a task rechecks a condition that it is waiting for, or retries a failed
+/// step.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Counts the gateways and clients that still use this node.
 type ClientCount = dyn Fn() -> usize + Send + Sync;
 
-/// Who a cluster node is, and whom it knows.
+/// A cluster node's own identity, and the directory of its peers.
 pub(crate) struct MemberIdentity {
     pub(crate) cluster: HistoryId,
     /// The id of this node's replica in every shard.
@@ -65,10 +66,10 @@ pub(crate) struct Membership {
     data_shards: OnceLock<Vec<Arc<Shard>>>,
     /// The local replica of the meta shard, which stores the cluster map. Set once that replica holds a map.
     meta: Arc<OnceLock<Arc<Shard>>>,
-    /// The newest map that the local replica has applied.
+    /// The newest cluster map that this node's replica of the meta shard has applied.
     map: watch::Sender<Option<Arc<ClusterMap>>>,
-    /// Notified when one of the three fields above changes. The tasks do not subscribe to `map`, because its receivers
-    /// wake in an order that a simulation cannot reproduce.
+    /// Notified when one of the three preceding fields changes. Tasks wait on this instead of subscribing to the `map`
+    /// channel, because that channel's receivers wake in an order that a simulation cannot reproduce.
     changed: Notify,
     clients: OnceLock<Box<ClientCount>>,
 }
@@ -170,7 +171,7 @@ impl Membership {
         }
     }
 
-    /// Waits for a published map for which `holds` is true.
+    /// Waits until a cluster map is published that satisfies the predicate `holds`.
     async fn until_map(&self, holds: impl Fn(&ClusterMap) -> bool) -> Arc<ClusterMap> {
         self.until(|| self.published_map().filter(|map| holds(map))).await
     }
@@ -185,8 +186,8 @@ impl MembershipTasks {
 }
 
 impl Sequencer {
-    /// The cluster map, as far as this node has applied it. `None` on a standalone node, below format level 5, and until
-    /// the local replica of the meta shard has one.
+    /// The newest cluster map that this node has applied. `None` on a standalone node, below format level 5, and until
+    /// this node's replica of the meta shard has applied a map.
     pub fn cluster_map(&self) -> Option<Arc<ClusterMap>> {
         self.membership.as_ref()?.published_map()
     }

@@ -30,7 +30,7 @@ use crate::shard::Shard;
 use crate::{Command, MapStep, runtime};
 
 impl Membership {
-    /// Keeps the members and the leader of `shard` in line with the map. Runs forever.
+    /// Keeps the Raft members and the leader of `shard` consistent with the cluster map. Runs forever.
     pub(super) async fn move_replicas(&self, shard: &Shard, meta: &Shard) {
         let Some(group) = &shard.group else { return };
         join(self.steer_leadership(group), self.follow_plans(group, meta)).await;

@@ -62,7 +62,8 @@ impl Membership {
     }
 }
 
-/// Whether every replica applies, within the time limit of a read, everything that its leader has committed.
+/// Whether each of this node's replicas applies everything that its leader has committed, within the timeout of a read
+/// request.
 async fn has_caught_up(shards: &[Arc<Shard>]) -> bool {
     join_all(shards.iter().map(|shard| shard.read_barrier())).await.iter().all(Result::is_ok)
 }

@@ -1,7 +1,7 @@
 //! Writes to the cluster map: operators' changes, joins, and the compare-and-swap that every writer uses.
 //!
-//! Invariant: a rule is evaluated on a linearizable read of the map, and its result is stored only if no other write
-//! came in between.
+//! Invariant: each update is computed from a linearizable read of the map, and is stored only if no other write came in
+//! between.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -25,7 +25,7 @@ const FIRST_MAP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Sequencer {
     /// Starts a change of the cluster's nodes, or with `dry_run` only checks it. Returns once the change is recorded.
-    /// The cluster then carries it out by itself, whichever nodes restart.
+    /// The cluster then completes it automatically, even if nodes restart.
     pub async fn change_cluster(&self, change: Change, dry_run: bool) -> Result<ChangeProgress, ChangeRefused> {
         let membership = self.membership.as_ref().ok_or(ChangeRefused::NotACluster)?;
         let meta = membership.meta_shard_for_changes().await?;
@@ -73,7 +73,8 @@ impl Membership {
         self.admission(record.node, record.generation, peer_list(&map)).ok_or_else(unavailable)
     }
 
-    /// A founder that was down when the last node joined the new cluster asks for the list of nodes again.
+    /// Answers a repeated join request from one of the cluster's initial nodes. Such a node asks for the node list
+    /// again if it was down when the last node joined the new cluster.
     fn admit_late_founder(&self, call: &JoinCall) -> Option<Admission> {
         let peers = self.identity.peers.current();
         let node = peers.nodes.iter().find(|peer| peer.key == call.request.key)?.node;
@@ -142,7 +143,8 @@ pub(super) async fn update_map<E>(
     None
 }
 
-/// Like [`update_map`], for a rule that refuses nothing. The caller notices a failure by the unchanged map.
+/// Like [`update_map`], for an update `rule` that cannot refuse. A failure is not returned: the caller sees that the
+/// cluster map is unchanged.
 pub(super) async fn advance_map(meta: &Shard, rule: impl Fn(&ClusterMap) -> ClusterMap) {
     update_map(meta, |map| Ok::<_, std::convert::Infallible>(rule(map))).await;
 }

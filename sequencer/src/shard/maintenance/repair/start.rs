@@ -58,7 +58,7 @@ impl Maintenance {
                 Err(error) if has_peers => error,
                 done => return done,
             };
-            // A file that fails again right after its repair cannot be repaired this way.
+            // Give up if the same file fails again right after its repair, because repeating the repair would not help.
             let Some(path) = file_to_repair(&error).filter(|path| repaired.as_ref() != Some(path)) else {
                 return Err(error);
             };
@@ -252,7 +252,8 @@ fn marker_path(info: &SegmentInfo) -> String {
     format!("{}.verify.tmp", info.path())
 }
 
-/// Makes the next start verify the whole segment. Without this, a start does not read most of a segment's blocks.
+/// Makes the node verify the whole segment at its next startup. Otherwise startup does not read most of a segment's
+/// blocks.
 pub(super) fn mark_for_verification(disk: &dyn Disk, info: &SegmentInfo) -> logstore::Result<()> {
     let path = marker_path(info);
     match disk.create(&path) {

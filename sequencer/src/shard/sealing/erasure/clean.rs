@@ -171,8 +171,8 @@ async fn seal_until(shards: &JournalUsers<'_>, holds: impl Fn() -> bool) -> Resu
 /// Makes each shard flush its journal to a segment twice more, through `Seal` commands. `Seal` commands that other
 /// nodes propose to clean up after an erasure also count.
 async fn seal_twice(shards: &[Arc<Shard>]) -> Result<()> {
-    // A shard without a leader makes this attempt fail. Find that out first, or every retry would add two segments to each
-    // of the other shards.
+    // First check that every shard has a leader, because this attempt fails otherwise. Without the check, every retry
+    // would add two segments to each of the other shards before failing.
     for shard in shards {
         shard.read_barrier().await?;
     }

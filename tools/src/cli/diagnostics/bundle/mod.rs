@@ -24,7 +24,7 @@ use crate::common::exit::Outcome;
 use crate::common::output::{Globals, Printer, Row};
 use crate::common::runtime::block_on;
 
-/// The pages of a running process, by the names of their files.
+/// The HTTP pages to fetch from a running process, each with its file name in the diagnostics bundle.
 const PAGES: [(&str, &str); 4] = [
     ("status.json", "/status"),
     ("readyz.json", "/readyz"),
@@ -58,7 +58,7 @@ struct BundleArgs {
     out: PathBuf,
 }
 
-/// A file of the bundle: its name, and its contents or why there are none.
+/// One file of the diagnostics bundle: its name, and either its contents or the error that prevented collecting them.
 type Part = (&'static str, anyhow::Result<Vec<u8>>);
 
 #[derive(Serialize)]

@@ -47,7 +47,7 @@ pub(super) struct Finding {
 pub(super) enum Verdict {
     Ok,
     Skipped,
-    /// The node runs, but not as well as it should.
+    /// The node can run, but has a problem that degrades it.
     Warning,
     /// The node does not start, or loses data or availability.
     Failed,

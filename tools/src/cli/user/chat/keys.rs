@@ -21,7 +21,7 @@ pub struct KeyDecoder {
 }
 
 impl KeyDecoder {
-    /// Decodes the bytes of one read. An escape byte that ends the read is the Esc key.
+    /// Decodes the bytes of one read. If the last byte read is an escape byte, it is taken as the Esc key.
     pub fn decode(&mut self, bytes: &[u8]) -> Vec<Event> {
         let mut events = Vec::new();
         for &byte in bytes {

@@ -1,7 +1,7 @@
 //! The terminal in raw mode: its input events, its size, and suspension with Ctrl-Z.
 //!
 //! Invariants: the terminal's settings are restored on exit, on a panic and while the process is suspended. Ctrl-C
-//! still sends SIGINT, so it works whatever the chat is waiting for.
+//! still sends SIGINT, so it works regardless of what the chat is waiting for.
 
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal, Read, Write};
@@ -117,7 +117,8 @@ impl RawTerminal {
         raw.input_modes.remove(InputModes::ICRNL | InputModes::IXON);
         raw.special_codes[SpecialCodeIndex::VMIN] = 1;
         raw.special_codes[SpecialCodeIndex::VTIME] = 0;
-        // These two signals would stop or end the process with the terminal still in raw mode.
+        // Disable the suspend and quit keys, because their signals would stop or end the process with the terminal
+        // still in raw mode.
         raw.special_codes[SpecialCodeIndex::VSUSP] = DISABLED_CHARACTER;
         raw.special_codes[SpecialCodeIndex::VQUIT] = DISABLED_CHARACTER;
         termios::tcsetattr(io::stdin(), OptionalActions::Now, &raw)?;

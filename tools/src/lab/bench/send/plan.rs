@@ -44,7 +44,7 @@ pub struct ReceiverPlan {
     pub texts: Option<PathBuf>,
     /// Milliseconds between receipts; 0 sends none.
     pub receipts_ms: u64,
-    /// Whether the connections are WebSockets. The servers are then HTTP addresses.
+    /// Whether the connections are WebSockets. If so, the server addresses are those of the HTTP listeners.
     pub websocket: bool,
 }
 

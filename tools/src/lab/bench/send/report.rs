@@ -110,7 +110,7 @@ pub struct JournalReport {
     pub syncs_per_s: f64,
     /// Average block size.
     pub block_bytes: f64,
-    /// Average messages per block.
+    /// Average number of messages per journal block. Each block takes one sync.
     pub messages_per_sync: f64,
     /// Average time to write and sync a block.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -54,7 +54,7 @@ pub struct Load {
     pub rate: Option<f64>,
     /// Maximum frames in flight per connection.
     pub window_frames: usize,
-    /// Whether the connections are WebSockets. The servers are then HTTP addresses.
+    /// Whether the connections are WebSockets. If so, the server addresses are those of the HTTP listeners.
     pub websocket: bool,
 }
 
@@ -73,7 +73,7 @@ pub struct Counts {
     pub first_refusal: Option<String>,
     /// Messages that got no response.
     pub unanswered: u64,
-    /// Number of acks that repeated a seq_id: the highest one acknowledged so far in their conversation.
+    /// Number of acks whose seq_id equals the highest one already acknowledged in their conversation.
     pub order_violations: u64,
     /// Receipts pushed to senders.
     pub receipt_frames: u64,

@@ -53,7 +53,7 @@ pub fn gateways_address(at: u16) -> SocketAddr {
     (ip(at + 1), GATEWAYS_PORT).into()
 }
 
-/// Returns the IP address of a node number.
+/// Returns the IP address of the node with this number.
 fn ip(node: u16) -> Ipv4Addr {
     let [high, low] = node.to_be_bytes();
     Ipv4Addr::new(10, 213, high, low)

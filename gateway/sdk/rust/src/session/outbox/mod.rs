@@ -55,7 +55,8 @@ pub struct Outbox<T> {
     /// Messages that the server did not accept. They are resent once no batch is in flight.
     to_resend: Vec<QueuedMessage<T>>,
     resume_at_ms: u64,
-    /// Lowered by `rate_limited` until the outbox is empty, because a batch above the rate limit is never accepted.
+    /// Maximum number of messages per batch. A `rate_limited` error lowers it until the outbox is empty, because a
+    /// batch that exceeds the rate limit would never be accepted.
     batch_messages_max: usize,
     epoch: u32,
     next_position: u64,

@@ -34,8 +34,8 @@ impl Worker {
         }
     }
 
-    /// Makes the pending refresh requests, and returns how long to pause afterwards. Only an error of the local store
-    /// is returned.
+    /// Sends the pending refresh requests, and returns how long to pause afterwards. Errors from the local store are
+    /// returned; other errors are not.
     async fn run_round(&self, connection: &Connection) -> Result<Duration, StoreError> {
         let results = [
             self.refresh_conversations(connection).await,

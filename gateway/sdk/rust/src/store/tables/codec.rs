@@ -13,7 +13,7 @@ use crate::convert::{
 };
 use crate::{Contact, Conversation, Error, Outgoing, Profile, Record};
 
-/// Decodes the protobuf message in a column, and converts it.
+/// Decodes the protobuf message stored in a database column, and converts it to `T`.
 pub(super) fn decode_column<W: Message + Default, T>(
     row: &Row<'_>,
     column: usize,
@@ -30,7 +30,8 @@ pub(super) fn decode_record(row: &Row<'_>) -> rusqlite::Result<Record> {
     decode_column(row, 0, |wire: proto::Record| Record::try_from(wire))
 }
 
-/// Encodes a message or an announcement. Records that change another message are applied to it, and never stored.
+/// Encodes a message or an announcement for the local store. Edits and other records that change a message are applied
+/// to that message, and are never stored themselves.
 pub(super) fn encode_record(record: &Record) -> Vec<u8> {
     let membership = record.membership.as_ref().map(|change| proto::Membership {
         actor: change.actor.0,

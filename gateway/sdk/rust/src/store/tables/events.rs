@@ -106,8 +106,8 @@ impl Tables<'_> {
                 self.execute("DELETE FROM conversations WHERE id = ?1", (id,))?;
             }
         }
-        // Mark the remaining messages that have changes as stale: the server may also have rolled back an edit, recall
-        // or reaction.
+        // Mark as stale every remaining message that was edited, recalled or reacted to, because the server may have
+        // rolled back that change too.
         self.execute("UPDATE messages SET is_stale = 1 WHERE is_changed", [])?;
         self.execute("DELETE FROM queue WHERE seq_id IS NOT NULL", [])?;
         self.execute("DELETE FROM receipts", [])?;

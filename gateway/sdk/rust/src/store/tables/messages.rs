@@ -164,7 +164,7 @@ impl Tables<'_> {
                 message.seq_id.0,
                 message.sent_at.0,
                 message.expires_at.0,
-                // The sender chooses this number, so it can be out of range.
+                // Clamp the quoted seq_id, because the sender chooses it and it can be out of range.
                 message.extras.reply_to.as_ref().map(|quote| quote.seq_id.min(SEQ_ID_MAX)),
                 message.kind.is_countable(),
                 message.kind.is_countable() && message.sender != self.user && !message.removed,

@@ -56,7 +56,8 @@ impl Input {
         }
     }
 
-    /// Erases the prompt, if there is one, so that other output can be printed. It returns with the next read.
+    /// Erases the prompt, if there is one, so that other output can be printed. The prompt is shown again at the next
+    /// read.
     pub fn hide(&mut self) -> io::Result<()> {
         match self {
             Input::Prompt(prompt) => prompt.hide(),

@@ -31,11 +31,11 @@ pub struct App {
     pub entries: Vec<Entry>,
     /// The open conversation's history.
     pub history: Option<History>,
-    /// The open conversation, once it is in the store.
+    /// The list entry of the open conversation, once that conversation is in the local store.
     pub open_entry: Option<Entry>,
     pub editor: Editor,
     pub mode: Mode,
-    /// A page that covers the conversations and takes all keys.
+    /// An overlay that is drawn over the conversations and receives all key presses.
     pub overlay: Option<Overlay>,
     /// A message to the user, which is shown until their next key.
     pub notice: Option<Notice>,
@@ -94,7 +94,7 @@ pub struct Notice {
 }
 
 impl App {
-    /// Reads the store, and opens the first conversation if there is one.
+    /// Loads the chat's state from the local store, and opens the first conversation if there is one.
     pub fn new(store: Store) -> Result<App, StoreError> {
         let mut app = App {
             describer: Describer::new(store.clone()),
@@ -197,7 +197,7 @@ impl App {
         self.refresh()
     }
 
-    /// Opens the conversation that is `step` places further down the list, continuing at its other end.
+    /// Opens the conversation that is `step` places further down the list, wrapping around at either end.
     pub fn open_neighbor(&mut self, step: isize) -> Result<(), StoreError> {
         if self.entries.is_empty() {
             return Ok(());

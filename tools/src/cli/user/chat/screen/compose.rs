@@ -73,7 +73,7 @@ impl App {
         Ok(())
     }
 
-    /// Ends the question of whether to recall a message.
+    /// Handles the user's answer to the prompt that asks whether to recall a message.
     pub fn answer_recall(&mut self, is_confirmed: bool) -> Option<Action> {
         match self.return_to_composing() {
             Mode::ConfirmRecall(record) if is_confirmed => Some(Action::Request(Request::Recall(record))),

@@ -13,7 +13,7 @@ use super::message::{Describer, RowWriter};
 
 /// The number of rows that stay visible when the history scrolls by a page.
 const PAGE_OVERLAP_ROWS: u16 = 2;
-/// The number of rows that are shown below the first row of a search result.
+/// After a jump to a search result, the number of rows shown below the result's first row.
 const JUMP_CONTEXT_ROWS: isize = 5;
 
 /// A view of one conversation's history.
@@ -21,10 +21,10 @@ pub struct History {
     pub conversation: ConversationId,
     /// The bottom row of the screen. `None` follows the end of the history.
     anchor: Option<Anchor>,
-    /// The rows to scroll down by in the next layout.
+    /// The number of rows to scroll down the next time the screen is laid out.
     pending_scroll: isize,
     selected: Option<SeqId>,
-    /// Whether the next layout must scroll to the selection.
+    /// Whether the history must scroll to the selected message the next time the screen is laid out.
     reveals_selection: bool,
     /// The user's read position when they opened the conversation, if it had unread messages.
     unread_after: Option<SeqId>,
@@ -41,7 +41,7 @@ struct Anchor {
     row: usize,
 }
 
-/// A row of the history.
+/// One screen row of the chat history.
 pub struct Row {
     /// The record that the row belongs to. The rows of queued messages belong to the newest record.
     pub seq: SeqId,
@@ -135,12 +135,13 @@ impl History {
         self.anchor.is_some()
     }
 
-    /// Returns the newest stored record, if the last layout showed the end of the history.
+    /// Returns the newest stored record, if the end of the history was visible when the screen was last laid out.
     pub fn newest_shown(&self) -> Option<SeqId> {
         self.visible.last().filter(|_| !self.is_scrolled()).map(|row| row.seq)
     }
 
-    /// Whether the last layout came close to the oldest stored record, and the server has older ones.
+    /// Whether the view came close to the oldest stored record when the screen was last laid out, and the server has
+    /// older records.
     pub fn needs_older(&self) -> bool {
         self.needs_older
     }

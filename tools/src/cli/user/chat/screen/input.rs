@@ -1,4 +1,4 @@
-//! The keys and the mouse: what each event does to the state, and which action it asks for.
+//! Keyboard and mouse handling: how each input event changes the chat's state, and which action it requests.
 
 use gateway::client::Outgoing;
 use logstore::id::{ConversationId, SeqId};

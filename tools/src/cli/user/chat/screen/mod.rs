@@ -46,7 +46,7 @@ mod view;
 const FRAME_DELAY: Duration = Duration::from_millis(30);
 /// Maximum number of the user's requests that wait for the server.
 const PENDING_REQUESTS_MAX: usize = 16;
-/// How long an exiting chat that is online waits for its queued messages to be sent.
+/// On exit, how long the chat waits for its queued messages to be sent, if it is online.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs the full-screen chat until the user leaves it.
@@ -61,7 +61,7 @@ pub async fn run(identity: &Identity) -> Result<(), Failure> {
         result = screen.run(&mut updates) => result?,
         () = shutdown_signal() => {}
     }
-    // Restore the terminal before waiting.
+    // Restore the terminal before waiting for the queued messages to be sent.
     drop(screen);
     // A timeout or an error leaves the messages in the queue, which is reported below.
     let _ = timeout(EXIT_TIMEOUT, wait_until_sent(&client, &mut updates)).await;
@@ -185,7 +185,7 @@ impl Screen {
         self.schedule_frame(FRAME_DELAY);
         match update {
             Ok(update) => self.app.apply_update(&update)?,
-            // A client that has never signed in has nothing to show.
+            // Exit with the error if the client has never signed in, because it has no stored data to show.
             Err(error) if self.client.store().user()?.is_none() => return Err(to_failure(error)),
             Err(error) => self.app.status = Status::Stopped(to_failure(error).into_message()),
         }

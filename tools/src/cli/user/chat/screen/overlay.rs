@@ -87,7 +87,7 @@ impl Picker {
         self.choices.get(self.selected).map(|choice| &choice.destination)
     }
 
-    /// Applies an event to the query. The next refresh selects the first choice.
+    /// Applies an input event to the picker's query text. The next refresh selects the first choice.
     pub fn edit_query(&mut self, event: &Event) -> Result<(), TooLong> {
         self.query.handle(event)?;
         self.choices.clear();

@@ -18,7 +18,8 @@ use super::parts::{EDITOR_MARGIN_CELLS, draw_editor, draw_header, draw_lines, dr
 use crate::cli::user::chat::text::truncate;
 use crate::cli::user::expire::lifetime;
 
-/// Draws the pane. Without the list, its header also counts the other conversations' unread messages.
+/// Draws the conversation pane. If the conversation list is hidden, the pane's header also shows the number of unread
+/// messages in other conversations.
 pub fn draw(frame: &mut Frame<'_>, area: Rect, app: &mut App, is_list_visible: bool) -> Result<(), StoreError> {
     let title = app.open_entry.as_ref().map_or("", |entry| entry.title.as_str());
     let note = match count_unread_elsewhere(app) {

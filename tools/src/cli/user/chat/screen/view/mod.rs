@@ -31,7 +31,7 @@ mod parts;
 /// The smallest terminal in which the chat is usable.
 const COLUMNS_MIN: u16 = 20;
 const ROWS_MIN: u16 = 8;
-/// The narrowest terminal that shows the conversation list.
+/// The minimum terminal width, in columns, at which the conversation list is shown.
 const LIST_COLUMNS_MIN: u16 = 64;
 /// Maximum height of a notice.
 const NOTICE_ROWS_MAX: usize = 3;
