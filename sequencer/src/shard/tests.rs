@@ -58,7 +58,7 @@ async fn start_three_nodes() -> Vec<(Arc<Sequencer>, Journal)> {
             Sequencer::open_among(options(own.node), peering, listener, journal.clone(), Arc::new(SystemClock));
         (opened.await.unwrap(), journal)
     };
-    timeout(TIMEOUT, join_all(nodes.iter().zip(listeners).map(|node| start(node)))).await.unwrap()
+    timeout(TIMEOUT, join_all(nodes.iter().zip(listeners).map(start))).await.unwrap()
 }
 
 async fn commit(shard: &Shard, command: Command) -> Outcome {

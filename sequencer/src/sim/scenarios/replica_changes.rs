@@ -73,7 +73,7 @@ impl Scenario {
     }
 
     fn power_on(&self, node: NodeId, replica: Option<ReplicaId>) {
-        let (disk, scenario) = (self.disks.lock().entry(node).or_insert_with(FaultyDisk::new).clone(), self.clone());
+        let (disk, scenario) = (self.disks.lock().entry(node).or_default().clone(), self.clone());
         Simulation::spawn_on(Machine(node.0), async move {
             let options = JournalOptions { file_bytes: 256 << 10, reserve_files: 1, ..JournalOptions::default() };
             let journal = open_journal(&disk, options);
