@@ -100,7 +100,7 @@ pub(crate) fn decide(map: &ClusterMap, change: Change, health: &Health) -> Resul
         }
         Change::Cancel { node } => cancel(map, node, state),
     };
-    next.map(placement::replan)
+    next.map(|next| placement::replan_with_sole_voter(next, health.sole_voter))
 }
 
 fn drain(map: &ClusterMap, node: NodeId, state: NodeState, health: &Health) -> Result<ClusterMap, ChangeRefused> {

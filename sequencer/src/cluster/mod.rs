@@ -55,6 +55,8 @@ pub(crate) struct Health {
     pub(crate) answering: BTreeSet<NodeId>,
     /// The nodes whose disk is full.
     pub(crate) full: BTreeSet<NodeId>,
+    /// The meta shard's voter, if it has only one.
+    pub(crate) sole_voter: Option<ReplicaId>,
 }
 
 impl Health {

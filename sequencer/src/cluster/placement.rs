@@ -16,15 +16,14 @@ use crate::rpc::ClusterNode;
 /// Maximum number of voters of the meta shard. They tolerate two failures.
 const META_VOTERS_MAX: usize = 5;
 
-/// The first map of a cluster. `own` is the replica id of the node that proposes it. Only the sole node of a cluster can
-/// have a generation above 0 at that time.
-pub(crate) fn found(nodes: &[ClusterNode], own: ReplicaId, shards: u16) -> ClusterMap {
+/// The first map of a cluster, whose nodes are its founders.
+pub(crate) fn found(nodes: &[ClusterNode], shards: u16) -> ClusterMap {
     let record = |founder: &ClusterNode| NodeRecord {
         node: founder.node,
         address: founder.address.clone(),
         has_moved: false,
         key: founder.key,
-        generation: if founder.node == own.node() { own.generation() } else { 0 },
+        generation: 0,
         state: NodeState::Active,
     };
     let mut nodes: Vec<NodeRecord> = nodes.iter().map(record).collect();
@@ -38,9 +37,14 @@ pub(crate) fn found(nodes: &[ClusterNode], own: ReplicaId, shards: u16) -> Clust
 }
 
 /// Gives the map a new plan if its nodes call for other voters or learners than those of its current plan.
-pub(crate) fn replan(mut map: ClusterMap) -> ClusterMap {
+pub(crate) fn replan(map: ClusterMap) -> ClusterMap {
+    replan_with_sole_voter(map, None)
+}
+
+/// Like [`replan`]. `sole_voter` is set if the shards still have one voter, although the plan may call for more.
+pub(super) fn replan_with_sole_voter(mut map: ClusterMap, sole_voter: Option<ReplicaId>) -> ClusterMap {
     let replicas = replicas_where(&map, |record| record.state != NodeState::Retiring);
-    let voters = voters(&map);
+    let voters = voters(&map, sole_voter.as_ref().map_or(&map.plan.voters[..], std::slice::from_ref));
     let meta_voters = meta_voters(&voters, &map.plan.meta_voters);
     if (&replicas, &voters, &meta_voters) != (&map.plan.replicas, &map.plan.voters, &map.plan.meta_voters) {
         let pending = (0..map.shards).map(ShardId).chain([ShardId::META]).collect();
@@ -77,12 +81,12 @@ pub(crate) fn excluded_leaders(map: &ClusterMap) -> impl Iterator<Item = NodeId>
     map.nodes.iter().filter(|record| record.state.is_out_of_service()).map(|record| record.node)
 }
 
-fn voters(map: &ClusterMap) -> Vec<ReplicaId> {
+fn voters(map: &ClusterMap, current: &[ReplicaId]) -> Vec<ReplicaId> {
     let leaver = leaver(map);
     let has_caught_up =
         |record: &NodeRecord| record.state != NodeState::Joining || is_planted(Plant::PromoteBeforeCatchUp);
     let eligible = replicas_where(map, |record| has_caught_up(record) && Some(record.node) != leaver);
-    match map.plan.voters[..] {
+    match *current {
         [sole] if eligible.len() == 2 && eligible.contains(&sole) => vec![sole],
         _ => eligible,
     }

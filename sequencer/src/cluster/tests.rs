@@ -16,7 +16,7 @@ const NO_FILES: MediaDisposition = MediaDisposition::NoFiles;
 
 fn cluster_of(nodes: u64) -> ClusterMap {
     let founder = |n| ClusterNode { node: NodeId(n), address: format!("n{n}:1"), key: u128::from(n) };
-    reach_plan(placement::found(&(1..=nodes).map(founder).collect::<Vec<_>>(), replica(1, 0), 6))
+    reach_plan(placement::found(&(1..=nodes).map(founder).collect::<Vec<_>>(), 6))
 }
 
 fn replica(node: u64, generation: u32) -> ReplicaId {
@@ -85,6 +85,14 @@ fn a_node_votes_once_it_has_caught_up_but_one_voter_never_becomes_two() {
     assert_eq!((voters(&two), two.plan.replicas.len()), (vec![1], 2));
     let three = join(&two, 101);
     assert_eq!((voters(&three), voters(&settle(three))), (vec![1], vec![1, 2, 3]));
+}
+
+#[test]
+fn removing_a_dead_learner_that_blocks_a_promotion_leaves_one_voter() {
+    let planned = settle(join(&settle(join(&cluster_of(1), 100)), 101));
+    let health = Health { sole_voter: Some(replica(1, 0)), ..all_answer_but(&[2]) };
+    let removed = settle(change::decide(&planned, remove(2, NO_FILES), &health).unwrap());
+    assert_eq!((voters(&planned), voters(&removed), removed.nodes().len()), (vec![1, 2, 3], vec![1], 2));
 }
 
 #[test]

@@ -36,6 +36,8 @@ pub(super) struct NodeFiles {
     former_key: Option<u128>,
     /// `None` until the node has been admitted with its current key.
     peers: Option<PeerList>,
+    /// The nodes in `cluster.toml`: the founders, or the nodes at the time of this node's first join. They never change.
+    first_nodes: Vec<NodeId>,
     is_removed: bool,
 }
 
@@ -48,7 +50,13 @@ pub(super) struct Members {
 
 impl NodeFiles {
     fn empty() -> NodeFiles {
-        NodeFiles { key: u128::from(Simulation::draw()) << 64, former_key: None, peers: None, is_removed: false }
+        NodeFiles {
+            key: u128::from(Simulation::draw()) << 64,
+            former_key: None,
+            peers: None,
+            first_nodes: Vec::new(),
+            is_removed: false,
+        }
     }
 }
 
@@ -156,7 +164,13 @@ pub(super) async fn run_member(
     let identity = establish_identity(node, files, &journal, net, open).await;
     net.connect_node(node, others.replicas.clone(), clock.clone());
     let peers = identity.peers.clone();
-    others.voters = peers.current().nodes.iter().map(|peer| peer.node).collect();
+    others.voters = {
+        let mut files = files.lock();
+        if files.first_nodes.is_empty() {
+            files.first_nodes = peers.current().nodes.iter().map(|peer| peer.node).collect();
+        }
+        files.first_nodes.clone()
+    };
     let opener = ShardOpener::begin(options(node), None, others, journal, clock).unwrap();
     let membership = Membership::new(identity, &opener);
     open.members.running.lock().insert(node, (membership.clone(), peers.clone()));
@@ -186,7 +200,8 @@ async fn establish_identity(
     let stored = files.lock().peers.clone();
     if stored.as_ref().is_some_and(|stored| own_replica(journal, node, None, stored).is_err()) {
         let mut files = files.lock();
-        *files = NodeFiles { former_key: Some(files.key), ..NodeFiles::empty() };
+        *files =
+            NodeFiles { former_key: Some(files.key), first_nodes: files.first_nodes.clone(), ..NodeFiles::empty() };
     }
     let must_join = files.lock().peers.is_none();
     let joined = if must_join { Some(join(node, files, net, open).await) } else { None };

@@ -131,6 +131,30 @@ fn a_cancelled_removal_is_rolled_back_despite_a_kill_at_each_step() {
 }
 
 #[test]
+fn the_sole_founder_of_a_grown_cluster_founds_nothing_after_losing_its_journal() {
+    for_seeds(1, "the_sole_founder_of_a_grown_cluster", || async {
+        let (mut operator, founder) = (Operator::start(1, 1, Faults::None).await, NodeId(1));
+        operator.add(2).await;
+        operator.add(3).await;
+        operator.cluster.wipe_journal(founder);
+        let own_groups = |cluster: &Cluster| {
+            let groups = ALL_SHARDS.into_iter().flat_map(|shard| cluster.net.groups(shard));
+            groups.filter(|group| group.node() == founder).collect::<Vec<_>>()
+        };
+        // The node is admitted again, and is cut off before any leader reaches its new replicas.
+        operator.wait_until(founder, "its replicas run", |cluster| !own_groups(cluster).is_empty()).await;
+        isolate(&operator.cluster, founder);
+        for _ in 0..30 {
+            assert!(own_groups(&operator.cluster).iter().all(|group| !group.is_only_voter()), "a second majority");
+            Simulation::sleep(Duration::from_millis(100)).await;
+        }
+        operator.cluster.heal();
+        operator.wait_for_new_generation(1, 0).await;
+        operator.finish(&[1, 2, 3]).await
+    });
+}
+
+#[test]
 fn the_only_node_can_be_replaced() {
     for_seeds(1, "the_only_node_can_be_replaced", || async {
         let mut operator = Operator::start(1, 1, Faults::KillAtEachStep).await;

@@ -113,7 +113,7 @@ impl Membership {
         }
         ShardLayout::without_buckets(history).initialize(meta).await?;
         meta.raise_format_level(Level::FIFTH).await?;
-        let map = placement::found(&founders.nodes, self.replica(), shards.len() as u16);
+        let map = placement::found(&founders.nodes, shards.len() as u16);
         let written = meta.execute(Command::Map(Box::new(MapStep::Write(map)))).await;
         written.map(drop).map_err(|why| Error::Refused { shard: ShardId::META, why })
     }

@@ -110,7 +110,9 @@ impl Membership {
     async fn check_health(&self, map: &ClusterMap) -> Health {
         let ask = |node: NodeId| async move { Some((node, self.health_of(node).await?)) };
         let reports = join_all(map.nodes().iter().map(|record| ask(record.node))).await;
-        let mut health = Health::default();
+        let voters = self.meta_shard().and_then(|meta| meta.group.as_ref()).map(|group| group.membership().voters());
+        let sole_voter = voters.filter(|voters| voters.len() == 1).and_then(|voters| voters.first().copied());
+        let mut health = Health { sole_voter, ..Health::default() };
         for (node, report) in reports.into_iter().flatten() {
             health.answering.insert(node);
             health.full.extend(report.is_disk_full.then_some(node));
