@@ -17,7 +17,7 @@ pub enum Plant {
     PowerCut = 1,
     /// Like [`Plant::PowerCut`], but in addition seven out of eight journal syncs do nothing.
     DropSync = 2,
-    /// Like [`Plant::PowerCut`], and appends are acknowledged before the journal is written and synced.
+    /// Like [`Plant::PowerCut`], but in addition appends are acknowledged before the journal is written and synced.
     AckBeforeQuorum = 3,
     /// Deduplication is skipped, so a resent message is stored again as a new message.
     SkipDedup = 4,

@@ -49,8 +49,9 @@ enum UnreadCountEffect {
 const _: () = assert!(size_of::<Slot>() == 40, "a Slot must stay 40 bytes, so that a million records take 40 MB");
 
 impl Slot {
-    /// Whether the record can be skipped when correcting the unread count of `reader`: it mentions nobody and is not a
-    /// message that `reader` sent. Returns false if this cannot be told without reading the log entry.
+    /// Whether the record can be skipped when correcting the unread count of `reader`. That is the case if it mentions
+    /// nobody and is not a message that `reader` sent. Returns false if this cannot be determined without reading the
+    /// log entry.
     pub fn is_plain(&self, reader: UserId) -> bool {
         match self.counts {
             UnreadCountEffect::Nothing => true,

@@ -102,7 +102,7 @@ impl IdleSubscribers {
         }
     }
 
-    /// Unparks every connection of a gateway.
+    /// Removes all of a gateway's connections from the idle subscribers.
     pub async fn forget(&self, gateway: GatewayId) {
         for stripe in &self.waiting {
             stripe.lock().retain(|connections| {

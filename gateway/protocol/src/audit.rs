@@ -26,7 +26,8 @@ const NAME_FIELDS: [(&str, &str); 6] = [
 const RESULT_ID_FIELDS: [&str; 3] = ["user", "export", "broadcast"];
 /// The recorded value of a field whose content must not be stored.
 const OMITTED: &str = "(omitted)";
-/// The most details of an entry, and the most values of a detail. Together they keep an entry small.
+/// The maximum number of details in an audit log entry, and the maximum number of values in one detail. Together they
+/// keep an entry small.
 const DETAILS_MAX: usize = 12;
 const VALUES_MAX: usize = 8;
 /// Maximum length in bytes of a name that is recorded in the audit log.

@@ -64,7 +64,8 @@ impl RequestId {
         if span.is_none() { self.log(Operation::Send, error) } else { span.in_scope(|| log_outcome(error)) }
     }
 
-    /// The span of a send request. Sends are most of the load, so they have one only in a build that exports traces.
+    /// The tracing span of a send request. Sends are most of the load, so they get a span only in a build that exports
+    /// traces.
     pub(crate) fn send_span(self) -> Span {
         if cfg!(feature = "otlp") { self.span(Operation::Send) } else { Span::none() }
     }

@@ -67,9 +67,9 @@ pub struct AbuseConfig {
     pub user_messages: Rate,
     /// Rate limit on the request bytes of one user.
     pub user_bytes: Rate,
-    /// Requests from one address.
+    /// Rate limit on the requests from one IP address.
     pub address_requests: Rate,
-    /// Messages from one address.
+    /// Rate limit on the messages from one IP address.
     pub address_messages: Rate,
     /// Request bytes from one address.
     pub address_bytes: Rate,

@@ -542,7 +542,7 @@ impl Config {
             held_files_max: self.journal.held_files_max,
             tail_cache_bytes: self.journal.tail_cache_bytes.bytes(),
             queue_bytes_max: self.journal.queue_bytes_max.bytes(),
-            // The code that assembles the node supplies the random source and the executor.
+            // The random source and the executor are set later, by the code that starts the node.
             ..JournalOptions::default()
         }
     }

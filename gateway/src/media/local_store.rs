@@ -97,7 +97,8 @@ impl MediaStore for LocalStore {
     fn holds(&self, place: NodeId) -> bool {
         match &self.others {
             _ if place == self.node => true,
-            // Any node may sweep a file that was given up, since only its row is left to delete.
+            // Any node may garbage-collect a file whose loss the operator has accepted, since only the file's state row
+            // is left to delete.
             Some(others) => matches!(others(place), Address::Inherited | Address::GivenUp),
             // A file recorded with node id 0 is in an S3 bucket, so it is never in this store.
             None => place != NodeId(0),

@@ -84,8 +84,8 @@ pub fn found_cluster(config: &Config, wanted: u16, now: &str) -> Result<ClusterF
     Ok(plan)
 }
 
-/// Returns the cluster that a directory belongs to, waiting until all its nodes have ids. Returns `None` for a single
-/// node.
+/// Returns the cluster that a data directory belongs to, waiting until all of the cluster's nodes have ids. Returns
+/// `None` for a standalone node.
 pub(super) async fn resolve_cluster(
     config: &Config,
     lock: &DataDir,

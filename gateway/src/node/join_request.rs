@@ -73,8 +73,9 @@ impl JoinClient {
                 Err(JoinError::Unreachable(why)) => reasons.push(format!("{address} ({why})")),
                 Err(JoinError::Refused(why)) => {
                     refusals += 1;
-                    // A member asks all peers that it knows. One of them may have left the cluster, or may have a
-                    // certificate that does not name its host.
+                    // A node that is rejoining gives up only after all the peers that it knows have refused. A single
+                    // peer may refuse because it has left the cluster, or because its certificate does not name its
+                    // host.
                     if self.former_key.is_none() || refusals == self.addresses.len() {
                         let what = format!("{address} refused to admit this node: {why}");
                         return Err(StartError::new(what, "nothing was changed"));

@@ -124,7 +124,8 @@ impl GatewayNode {
     /// Shuts down gracefully: asks clients to reconnect elsewhere, finishes requests in flight, and stops.
     pub async fn drain(self) {
         self.http_server.readiness.drain();
-        // The gateway is marked as draining before its listing is sent, because `biased` polls in this order.
+        // `biased` polls the futures in the order written, so the gateway is marked as draining before it reports its
+        // state to the core node.
         tokio::join!(biased; self.gateway.drain(self.drain_timeout), self.cores.exchange_listings(&self.http_server.directory));
         self.accepting.abort();
         self.http_server.close().await;

@@ -43,7 +43,8 @@ number! {
 pub struct ReplicaId(pub u64);
 
 impl ReplicaId {
-    /// The id of the replica of this generation on `node`. The node id must fit in 32 bits.
+    /// The id of the replica on `node` that has this generation number, which distinguishes it from the node's earlier
+    /// replicas. The node id must fit in 32 bits.
     pub const fn new(node: NodeId, generation: u32) -> ReplicaId {
         debug_assert!(node.0 <= u32::MAX as u64);
         ReplicaId((generation as u64) << 32 | node.0)
@@ -54,7 +55,8 @@ impl ReplicaId {
         NodeId(self.0 & u32::MAX as u64)
     }
 
-    /// Distinguishes the replica from earlier replicas of the same shard on the same node.
+    /// The replica's generation: a number that distinguishes it from earlier replicas of the same shard on the same
+    /// node.
     pub const fn generation(self) -> u32 {
         (self.0 >> 32) as u32
     }

@@ -38,7 +38,7 @@ impl Disk for RealDisk {
 
     fn list_dirs(&self, dir: &str) -> io::Result<Vec<String>> {
         let mut dirs = list_entry_names(&self.full_path(dir), |kind| kind.is_dir())?;
-        // Only root can read `lost+found`.
+        // Skip directories that the system created, such as `lost+found`, which only root can read.
         dirs.retain(|name| !super::volume::is_system_name(name));
         let holds_anything =
             |name: &String| fs::read_dir(self.full_path(dir).join(name)).map(|mut held| held.next().is_some());

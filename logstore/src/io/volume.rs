@@ -32,12 +32,14 @@ const SYSTEM_CREATED_FILE_NAMES: [&str; 13] = [
 const KUBERNETES_DATA_LINK: &str = "..data";
 const SET_GROUP_ID: u32 = 0o2000;
 
-/// Whether a directory entry was made by the file system or the platform. Kubernetes starts its names with two dots.
+/// Whether a directory entry was created by the file system or the platform. The entries that Kubernetes creates have
+/// names that start with two dots.
 pub fn is_system_name(name: impl AsRef<OsStr>) -> bool {
     name.as_ref().to_str().is_some_and(|name| SYSTEM_CREATED_FILE_NAMES.contains(&name) || name.starts_with(".."))
 }
 
-/// Lists a directory in order, without system entries. A directory that does not exist is empty.
+/// Lists a directory's entries sorted by name, except those created by the file system or the platform. Returns an
+/// empty list if the directory does not exist.
 pub fn contents(dir: &Path) -> io::Result<Vec<String>> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

@@ -480,7 +480,8 @@ pub(crate) fn begin_file(ready: &ReadyFile, before: Position, checkpoint: &Check
 /// The injected bug: waiters are acknowledged before anything is written, and the write is then delayed.
 #[cfg(feature = "plants")]
 fn acknowledge_before_sync(works: &mut [QueuedOperation]) {
-    // The delay must be longer than a cluster needs to commit an entry and reply to the client, even in a debug build.
+    // The injected write delay. It must be longer than a cluster needs to commit an entry and reply to the client, even
+    // in a debug build.
     const WRITE_DELAY: std::time::Duration = std::time::Duration::from_millis(50);
     if crate::plants::is_planted(crate::plants::Plant::AckBeforeQuorum) {
         works.iter_mut().filter_map(|work| work.done.take()).for_each(|done| done(Ok(())));

@@ -59,8 +59,8 @@ impl SegmentSet {
 }
 
 impl Arriving {
-    /// Like [`Arriving::begin`], for the copy that repairs a segment. Its temporary name differs, so that a catch-up can
-    /// receive the same segment meanwhile.
+    /// Like [`Arriving::begin`], but for a copy that is downloaded to repair a segment. It uses a different temporary
+    /// name, so that the replica can receive the same segment for a catch-up at the same time.
     pub fn begin_repair(disk: &Arc<dyn Disk>, info: &SegmentInfo) -> Result<Arriving> {
         Arriving::begin_at(disk, info, format!("{}.repair{TEMP_FILE_SUFFIX}", info.path()))
     }

@@ -9,7 +9,7 @@ use std::hash::{Hash, Hasher};
 pub struct Level(pub u16);
 
 impl Level {
-    /// The format level of the first release, and of every shard that has not been upgraded.
+    /// The storage format version (level) of the first release, and of every shard that has not been upgraded.
     pub const FIRST: Level = Level(1);
     /// The first format level after the initial release. It introduces the checking of format levels.
     pub const SECOND: Level = Level(2);

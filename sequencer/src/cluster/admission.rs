@@ -24,8 +24,8 @@ const ADDRESS_BYTES_MAX: usize = 253 + 6;
 /// The highest node number. A replica id has 32 bits for it.
 const NODE_NUMBER_MAX: u64 = u32::MAX as u64;
 
-/// Returns the map after the caller is admitted. Its record is the one with the key in its request.
-/// [`JoinError::Unreachable`] means that the same request may succeed later.
+/// Returns the cluster map after the joining node is admitted. In that map, the node's record is the one that has the
+/// key from its join request. [`JoinError::Unreachable`] means that the same request may succeed later.
 pub(crate) fn admit(map: &ClusterMap, call: &JoinCall, health: &Health) -> Result<ClusterMap, JoinError> {
     if call.request.address.len() > ADDRESS_BYTES_MAX {
         return refuse(format!("the joining node's address is longer than {ADDRESS_BYTES_MAX} bytes"));
@@ -83,7 +83,8 @@ fn admit_new_disk(
     Ok(next)
 }
 
-/// Gives a node that has lost its replicas the next generation. Its old replicas leave the plan.
+/// Readmits a node that has lost its replicas, and increments its generation number so that its new replicas get new
+/// ids. Its old replicas are removed from the placement plan.
 fn readmit(map: &ClusterMap, record: &NodeRecord, call: &JoinCall, health: &Health) -> Result<ClusterMap, JoinError> {
     let node = record.node;
     check_identity(map, node, call)?;

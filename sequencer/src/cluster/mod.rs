@@ -60,7 +60,7 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    /// Fails unless the nodes that answer are a majority of `voters`.
+    /// Fails unless a majority of `voters` are on nodes that respond.
     fn check_majority(&self, voters: &[ReplicaId]) -> Result<(), ChangeRefused> {
         let voters: Vec<NodeId> = voters.iter().map(|voter| voter.node()).collect();
         let silent: Vec<NodeId> = voters.iter().copied().filter(|node| !self.answering.contains(node)).collect();

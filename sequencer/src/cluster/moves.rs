@@ -14,7 +14,7 @@ use crate::row::Plan;
 /// What a shard's leader does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Move {
-    /// Waits for the previous change to commit, or for a leader that is not leaving.
+    /// Waits until the previous membership change has committed, or until the shard has a leader that is not leaving.
     Wait,
     /// Leaves the joint configuration that an interrupted change of voters left behind.
     FinishJointChange,

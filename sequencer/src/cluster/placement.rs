@@ -92,7 +92,7 @@ fn voters(map: &ClusterMap, current: &[ReplicaId]) -> Vec<ReplicaId> {
     }
 }
 
-/// Chooses the meta shard's voters among `voters`, and keeps as many of the `current` ones as it can.
+/// Chooses the meta shard's voters from `voters`, keeping as many of the `current` ones as possible.
 fn meta_voters(voters: &[ReplicaId], current: &[ReplicaId]) -> Vec<ReplicaId> {
     let mut chosen = voters.to_vec();
     chosen.sort_by_key(|voter| (!current.contains(voter), voter.node()));

@@ -7,9 +7,10 @@
 pub(crate) enum Plant {
     /// A joining node becomes a voter without having caught up.
     PromoteBeforeCatchUp,
-    /// A node that joins again with an empty disk keeps the ids of its lost replicas.
+    /// Injected bug: a node that rejoins with an empty disk keeps the ids of its lost replicas.
     ReuseReplicaId,
-    /// A node is removed from the map, and deletes its data, while shards still count on its replicas.
+    /// Injected bug: a node is removed from the cluster map, and deletes its data, while its replicas are still members
+    /// of the shards.
     DeleteBeforeRemovalCommits,
 }
 

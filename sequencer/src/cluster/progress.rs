@@ -21,7 +21,7 @@ pub struct ChangeProgress {
     pub shards: u32,
     /// The nodes that vote under the current plan.
     pub voters: Vec<NodeId>,
-    /// The version of the map that this describes.
+    /// The version of the cluster map that this progress report is based on.
     pub map_version: u64,
 }
 

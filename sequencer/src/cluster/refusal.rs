@@ -55,12 +55,12 @@ pub enum ChangeRefused {
     /// The replacement node, or the node that is to take over the media files (the heir), is drained or being removed.
     #[error("node {node} cannot take over, because it is {}", .state.name())]
     TargetOutOfService {
-        /// The replacement or heir.
+        /// The node that is to replace the removed node, or to take over its media files.
         node: NodeId,
         /// Its state.
         state: NodeState,
     },
-    /// The replacement or heir has no disk space.
+    /// The node that is to replace the removed node, or to take over its media files, has no free disk space.
     #[error("node {0} cannot take over, because its disk is full")]
     TargetFull(NodeId),
     /// The replacement node, or the node that is to take over the media files (the heir), does not answer.
@@ -69,7 +69,7 @@ pub enum ChangeRefused {
     /// The node is not being drained, removed or replaced.
     #[error("node {0} is not drained, and is not being removed or replaced: there is nothing to cancel")]
     NothingToCancel(NodeId),
-    /// The node's replicas are already leaving their shards.
+    /// The removal can no longer be cancelled, because the node's replicas are already being removed from their shards.
     #[error("the removal of node {0} can no longer be cancelled, because its replicas are being retired")]
     TooLateToCancel(NodeId),
 }

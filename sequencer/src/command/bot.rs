@@ -1,7 +1,7 @@
 //! Commands for bots: accounts that are driven by programs and owned by a user.
 //!
 //! ```text
-//!  the owner's home                      the bot's home
+//!  shard with the owner's account        shard with the bot's account
 //!  Own ───────────BotOwned─────────────▶ the account is a bot: AddKey, DropKey
 //!      ◀──────────BotGone─────────────── it is not a bot, or no longer one
 //! ```

@@ -11,7 +11,7 @@ use crate::row::News;
 /// an effect cannot fail: a refusal is an outcome, not an error.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Effect {
-    /// Sent to the user's home shard: creates the account whose name was claimed.
+    /// Creates the account whose name was claimed. Sent to the shard that will store the account.
     CreateAccount {
         /// The new user id, allocated by the shard that stores the name.
         user: UserId,
@@ -94,12 +94,12 @@ pub enum Effect {
     BefriendedInVain(Box<Befriended>),
     /// Tells the shard that stores a push notification token that a user has registered the token.
     TokenClaimed(Box<TokenHeld>),
-    /// Sent to a push token's shard: the token's user has unregistered it.
+    /// Reports that a user has unregistered a push token. Sent to the shard that tracks which user holds the token.
     TokenFreed(Box<TokenHeld>),
     /// Says that another user has registered a push token. Sent to the shard that stores the account of the token's
     /// previous user.
     TokenTaken(Box<TokenHeld>),
-    /// Sent to a bot's home shard: sets the bot's owner.
+    /// Sets a bot's owner. Sent to the shard that stores the bot's account.
     BotOwned {
         /// The bot.
         bot: UserId,

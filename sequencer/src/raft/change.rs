@@ -129,7 +129,8 @@ impl Group {
         self.change(view, ChangeMembers::AddVoterIds(BTreeSet::new())).await
     }
 
-    /// Removes learners. A demoted leader cannot remove itself: it hands over first.
+    /// Removes learners from the Raft group. A leader that was demoted to a learner cannot remove itself, and must
+    /// transfer its leadership first.
     pub(crate) async fn remove_learners(
         &self,
         view: &MembershipView,

@@ -28,7 +28,8 @@ impl Group {
         self.leader_policy().lock().preferred = node;
     }
 
-    /// Sets the nodes that hand over leadership and are not chosen as successors.
+    /// Sets the nodes that must not lead. They transfer away any leadership that they hold, and are not chosen as the
+    /// target of a transfer.
     pub(crate) fn set_excluded_leaders(&self, nodes: impl IntoIterator<Item = NodeId>) {
         self.leader_policy().lock().excluded = nodes.into_iter().collect();
     }

@@ -13,7 +13,8 @@ use crate::raft::transport::Replica;
 use crate::raft::types::log_index_from_raft;
 use crate::runtime;
 
-/// The time within which a learner must apply what the leader had applied when the round began.
+/// The length of one round of checking whether a learner has caught up. Within this time, the learner must apply
+/// everything that the leader had applied when the round began.
 const ROUND: Duration = Duration::from_secs(1);
 /// Interval between queries of a learner (a non-voting Raft replica) during one round of catching up.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -83,7 +83,8 @@ pub(crate) struct StoredVote {
     pub(crate) vote: RaftVote,
     /// Set if the replica has lost data: the log position that it must reach again before it may vote.
     pub(crate) owed: Option<Acknowledged>,
-    /// The generation of the replica that this vote and log belong to.
+    /// The generation number of the replica that this vote and log belong to. It distinguishes the replica from earlier
+    /// ones on the same node.
     pub(crate) generation: u32,
 }
 

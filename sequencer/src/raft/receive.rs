@@ -160,7 +160,7 @@ fn could_be_in_same_raft_log(one: &RaftLogId, other: &RaftLogId) -> bool {
     terms.is_eq() || terms == one.index.cmp(&other.index)
 }
 
-/// When a replica that starts now may begin voting. `None` for a new replica, which may vote at once.
+/// The time from which a replica that starts now may vote. `None` for a new replica, which may vote immediately.
 pub(super) fn voting_allowed_from(is_new: bool) -> Option<Instant> {
     (!is_new).then(|| Instant::runtime_now() + LEASE)
 }

@@ -42,8 +42,8 @@ impl Group {
         self.ready_followers().into_iter().filter(|node| !self.should_not_lead(*node)).collect()
     }
 
-    /// The candidates for a leader that cannot stay. If there is no other choice, they include followers that should
-    /// not lead.
+    /// The nodes to which leadership can be transferred when this leader has to step down. Followers that should not
+    /// lead are included only if there is no other candidate.
     pub(super) fn last_resort_candidates(&self) -> SmallVec<[NodeId; 5]> {
         let willing = self.leadership_transfer_candidates();
         if willing.is_empty() { self.ready_followers() } else { willing }

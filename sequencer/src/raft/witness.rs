@@ -33,7 +33,8 @@ pub(crate) struct ReplicaReport {
     /// The log position that the asking replica has acknowledged to the reporting replica, and where the reporting
     /// replica's log ends.
     pub(crate) acks: AckReport,
-    /// The replica's generation. `None` if the node has no replica of the shard.
+    /// The replica's generation number, which distinguishes it from earlier replicas of the shard on the same node.
+    /// `None` if the node has no replica of the shard.
     pub(crate) generation: Option<u32>,
     /// The voters of the newest membership in the replica's log.
     pub(crate) voter_sets: VoterSets,

@@ -30,7 +30,7 @@ use crate::{Command, Error, Result};
 
 /// The name prefixes of the cluster metadata items in which nodes and gateways describe themselves.
 const PROCESS_METADATA_PREFIXES: [&str; 3] = ["node/", "core/", "gateway/"];
-/// The node id that marks a media file in a store that all nodes share.
+/// The placeholder node id recorded for a media file that is in a store shared by all nodes.
 const SHARED_MEDIA_STORE: NodeId = NodeId(0);
 /// The number of media rows read per scan.
 const ROWS_PER_SCAN: usize = 4096;
@@ -38,7 +38,7 @@ const ROWS_PER_SCAN: usize = 4096;
 const CHANGED_ROWS_MAX: usize = 100_000;
 const BLOCK_CACHE_BYTES: u64 = 8 << 20;
 
-/// The shards of a new history.
+/// The shards on which a new history (timeline of the cluster's data) is started.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct NewHistory {

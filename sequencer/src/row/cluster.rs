@@ -67,7 +67,7 @@ pub enum NodeState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct RemovedNode {
-    /// The node's number, which is never used again.
+    /// The node's id. It is never reused for another node.
     pub node: NodeId,
     /// What happened to the media files in the node's data directory.
     pub media: MediaDisposition,
@@ -83,7 +83,7 @@ pub enum MediaDisposition {
     NoFiles,
     /// The operator has copied the files to this node, which serves them from now on.
     Heir(NodeId),
-    /// The operator accepts the loss of the files.
+    /// The operator has accepted that the removed node's media files will be lost.
     GivenUp,
 }
 
@@ -109,7 +109,7 @@ pub(crate) enum Successor {
 /// The replicas that the shards should have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Plan {
-    /// Counts the plans, from 1.
+    /// The plan's sequence number, starting at 1.
     pub(crate) number: u64,
     /// The replicas that every shard should have. Those that are not listed as voters are Raft learners.
     pub(crate) replicas: Vec<ReplicaId>,
@@ -248,7 +248,7 @@ impl NodeRecord {
     }
 }
 
-/// Omits the key, with which the node proves its identity.
+/// The debug output omits the node's key, because that secret proves the node's identity.
 impl fmt::Debug for NodeRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut record = f.debug_struct("NodeRecord");

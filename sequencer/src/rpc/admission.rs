@@ -1,7 +1,9 @@
-//! The join of a running cluster. Any node answers the call and passes it to the handler that keeps the cluster map.
+//! Handles requests to join a running cluster. Any node accepts such a request and passes it to the handler that
+//! maintains the cluster map.
 //!
-//! Invariants: a repeated request with the same key gets the same answer. A founder is always answered by the bootstrap
-//! call (`join.rs`), even if the cluster has started without it, because its replicas are voters from the beginning.
+//! Invariants: a repeated request with the same key gets the same answer. A request from one of the cluster's founding
+//! nodes is always answered by the bootstrap call (`join.rs`), even if the cluster has started without that node,
+//! because its replicas are voters from the beginning.
 
 use std::time::Duration;
 
@@ -71,10 +73,10 @@ pub(crate) struct JoinCall {
 /// Decides on a request to join. For the key of a founder, it returns an admission of generation 0.
 pub(crate) type JoinHandler = dyn Fn(JoinCall) -> BoxFuture<'static, Result<Admission, JoinError>> + Send + Sync;
 
-/// Asks the node at `address` to admit this node to its cluster, whether that is being founded or already runs.
+/// Asks the node at `address` to admit this node to its cluster. The cluster may be still forming or already running.
 ///
-/// A member that has lost its replicas asks with a new key, and passes the key that it had as `former_key`. It keeps its
-/// node id and gets a new generation.
+/// A member that has lost its replicas asks with a new key, and passes its previous key as `former_key`. It keeps its
+/// node id, and its replicas get a new generation number to distinguish them from the lost ones.
 pub async fn request_join(
     address: &str,
     who: &JoinRequest,

@@ -234,7 +234,7 @@ impl LazyChannel {
             address: address.to_string(),
             what: error.to_string(),
         };
-        // The scheme is "http" even with TLS, which the dialer adds.
+        // The scheme is "http" even when TLS is used, because the dialer sets up TLS itself.
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(refused)?
             .connect_timeout(CONNECT_TIMEOUT)

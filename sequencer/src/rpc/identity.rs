@@ -92,7 +92,7 @@ impl ClusterIdentity {
         ClusterIdentity { peering, peers, new_address, has_stopped, life: rand::random(), level }
     }
 
-    /// The directory with the cluster's current nodes.
+    /// The peer directory, which lists the cluster's current nodes.
     pub(crate) fn peers(&self) -> &PeerDirectory {
         &self.peers
     }
@@ -158,8 +158,9 @@ impl ClusterIdentity {
         list.node(self.node()).map(|own| self.recorded_address(&list, own))
     }
 
-    /// The address of a listed node. This node's cluster file takes precedence until that node moves, because the route
-    /// to a node may differ between its peers.
+    /// The address at which this node reaches the peer `listed`. The address in this node's cluster file takes
+    /// precedence over the one in the peer list, because different nodes may reach the same peer by different routes.
+    /// Once the peer has moved to a new address, the peer list is used.
     fn recorded_address(&self, list: &PeerList, listed: &ClusterNode) -> String {
         let configured = self.peering.nodes.iter().find(|one| (one.node, one.key) == (listed.node, listed.key));
         configured.filter(|_| !list.moved.contains(&listed.node)).unwrap_or(listed).address.clone()
@@ -230,9 +231,9 @@ impl ClusterIdentity {
         self.check_certificate(request, from)
     }
 
-    /// Whether a caller that this node does not know yet proves its membership with the peer list `list`. That list
-    /// must have this node's key, which only members know. So a node can learn of its new peers even if all the nodes
-    /// that it knows have left.
+    /// Whether a caller that this node does not know yet proves that it is a cluster member by presenting the peer list
+    /// `list`. That list must contain this node's key, which only members know. This lets a node learn of its new peers
+    /// even if all the nodes that it knows have left.
     pub(super) fn is_introduced_by<T>(&self, request: &Request<T>, list: &PeerList) -> bool {
         let metadata = request.metadata();
         let Ok(from) = self.check_cluster_and_target(metadata) else { return false };
@@ -302,7 +303,7 @@ pub(super) fn is_refusal_as_removed(status: &Status) -> bool {
     status.code() == tonic::Code::PermissionDenied && status.message().contains(REMOVED_PHRASE)
 }
 
-/// Names the generation of the replica that a Raft call is meant for.
+/// Adds a header with the generation number of the replica that a Raft call is addressed to.
 pub(super) fn write_target_generation(generation: u32, metadata: &mut MetadataMap) {
     if generation != 0 {
         metadata.insert(TARGET_GENERATION_HEADER, MetadataValue::from(generation));

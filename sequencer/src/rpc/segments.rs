@@ -37,7 +37,8 @@ impl SegmentSender {
         SegmentSender { line, turn: Arc::default(), bytes_per_second }
     }
 
-    /// Sends a request for a repair or a health report. The response of an older release is empty.
+    /// Sends a peer a request for a repair or a health report. A peer that runs an older release returns an empty
+    /// response.
     pub(super) async fn maintenance_request(&self, request: Bytes) -> Result<Bytes, String> {
         match self.line.call(MAINTENANCE_PATH, request).await {
             Err(status) if status.code() == Code::Unimplemented => Ok(Bytes::new()),

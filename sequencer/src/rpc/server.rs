@@ -155,7 +155,8 @@ struct PeerService {
     /// This node's system clock, not adjusted towards the median of all nodes' clocks.
     clock: Arc<dyn Clock>,
     stopping: watch::Receiver<bool>,
-    /// The generation of the replica that the current call is meant for. Each call is handled by its own clone.
+    /// The generation number of the replica that the current call is addressed to. Each call is handled by its own
+    /// clone of this struct.
     target_generation: Option<u32>,
 }
 

@@ -26,7 +26,7 @@ use crate::{Error, Result};
 
 /// Maximum handshakes in progress on one port. Each ends within [`CONNECT_TIMEOUT`].
 const HANDSHAKES_MAX: usize = 1024;
-/// The highest node id with which a certificate can join a running cluster.
+/// The highest node id that a certificate may name if its node is to join a running cluster.
 const CERTIFIED_NODE_MAX: u64 = 9_999;
 
 /// A node's certificate and key, and the CA that it trusts. Clones share them, so replacing the certificates affects

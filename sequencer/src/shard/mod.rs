@@ -69,7 +69,8 @@ pub struct SequencerOptions {
     pub queue_commands_max: usize,
     /// Maximum bytes queued at one proposer.
     pub queue_bytes_max: usize,
-    /// Bytes of recently applied entries that each shard keeps in memory for live delivery.
+    /// The size, in bytes, of each shard's in-memory buffer of recently applied entries, which is used for live
+    /// delivery.
     pub tail_bytes: usize,
     /// Bytes of new entries after which a shard seals them (writes them to a segment file).
     pub seal_bytes: u64,

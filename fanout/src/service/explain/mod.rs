@@ -53,7 +53,8 @@ pub struct Explanation {
     pub sender_name: String,
     /// The shard that stores the conversation.
     pub shard: ShardId,
-    /// The segment file that holds the record on this node. `None` if the journal does, or the record was trimmed.
+    /// The segment file that holds the record on this node. `None` if the record is still in the journal, or was
+    /// trimmed.
     pub segment: Option<String>,
     /// The cursor of the next page of members, if there is one.
     pub next_after: Option<UserId>,

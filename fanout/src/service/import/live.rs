@@ -155,7 +155,7 @@ fn to_request_result(result: Result<Outcome, ProposalError>) -> Result<(), Reque
 
 async fn propose(shard: &Shard, commands: Vec<Command>) -> ProposalResult {
     let (done, reply) = oneshot::channel();
-    // The caller may be gone.
+    // Ignore a send error, which only means that the caller has stopped waiting.
     let reply_to = move |results| drop(done.send(results));
     shard.propose(Proposal { commands, pipeline: Vec::new(), reply: Box::new(reply_to) });
     reply.await.unwrap_or_default()

@@ -102,7 +102,7 @@ pub(super) async fn policy(core: &LocalCore, caller: Caller, body: Bytes) -> Ans
         relations.set_seen_by(caller.user, viewers).await?;
     }
     let (write, see) = relations.policy(caller.user).await?;
-    // The change just made may not have reached this replica yet.
+    // Respond with the requested values where given, because this replica may not have applied the change yet.
     Ok(encode(&policy::body((writers.or(Some(write)), viewers.or(Some(see))))))
 }
 

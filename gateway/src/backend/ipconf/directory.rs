@@ -28,7 +28,7 @@ const LISTED_MAX: usize = 16;
 /// process, if the listing is for a client.
 type OwnListingFn = Box<dyn Fn(Option<&str>) -> Option<Listing> + Send + Sync>;
 
-/// The listings that a process knows.
+/// The gateway listings (each gateway's addresses, health and load) that this process knows.
 #[derive(Default)]
 pub(crate) struct GatewayDirectory {
     own: OnceLock<OwnListingFn>,
@@ -42,12 +42,12 @@ struct Entry {
     expires: Instant,
 }
 
-/// How a listing reached this process.
+/// How this process received a gateway's listing (its report of its addresses, health and load).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
     /// The gateway itself sent it.
     FirstHand,
-    /// A core node passed it on.
+    /// The gateway's listing was forwarded by a core node, not received from the gateway itself.
     Relayed,
 }
 
@@ -62,7 +62,7 @@ pub(crate) struct ClientLocation<'a> {
 }
 
 impl GatewayDirectory {
-    /// Starts listing the gateway of this process. Called at most once.
+    /// Adds this process's own gateway to the gateway directory. Called at most once.
     pub(crate) fn list_own(&self, listing: impl Fn(Option<&str>) -> Option<Listing> + Send + Sync + 'static) {
         let _ = self.own.set(Box::new(listing));
     }

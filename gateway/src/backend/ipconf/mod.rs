@@ -36,7 +36,7 @@ pub(crate) use peers::{LISTINGS_REQUEST, fetch_listings_from_peers, listings_for
 
 /// How often a process fetches the gateway listings, and how often a standalone gateway sends its own listing.
 pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-/// Timeout for one exchange of listings.
+/// Timeout for one exchange of gateway listings (addresses, health and load) with another process.
 pub(crate) const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The age at which a listing (a gateway's report of its addresses and load) expires.
 const LISTING_LIFETIME: Duration = Duration::from_millis(4500);

@@ -1,10 +1,12 @@
-//! The order in which a client should try the gateways. A pure function: chance is an argument.
+//! Computes the order in which a client should try the gateways. It is a pure function: the caller supplies the random
+//! numbers.
 //!
-//! Healthy gateways come first. Among them, those near the client come first unless they are crowded. The rest of the
-//! order is random, weighted by how far each gateway is below a common target load.
+//! Healthy gateways come first. Among them, those near the client come first unless they are heavily loaded. The rest
+//! of the order is random, weighted by how far each gateway is below a common target load.
 //!
-//! Load reports are seconds old. If the least loaded gateway were always first, it would get every client until its
-//! next report, and the load would swing from gateway to gateway. `simulation` compares the two rules.
+//! Load reports are several seconds old. If the least loaded gateway were always first, it would get every client until
+//! its next report, and the load would swing from gateway to gateway. The `simulation` module compares that rule with
+//! the weighted random order.
 
 use std::cmp::Reverse;
 
@@ -29,7 +31,7 @@ pub(super) struct Candidate {
     pub(super) is_healthy: bool,
     pub(super) proximity: Proximity,
     pub(super) connections: u64,
-    /// The connections that it has recently gained per second.
+    /// The gateway's recent growth, in connections gained per second.
     pub(super) growth: u64,
     /// The gateway's capacity, relative to that of the others. At least 1.
     pub(super) weight: u32,
@@ -50,8 +52,8 @@ pub(super) fn rank(candidates: &[Candidate], mut chance: impl FnMut() -> f64) ->
     let mut order = Vec::with_capacity(candidates.len());
     for (index, candidate) in candidates.iter().enumerate() {
         let proximity = if loads.load(candidate) > crowded_above { Proximity::Elsewhere } else { candidate.proximity };
-        // Of several exponentially distributed numbers, each is the smallest with a probability that is proportional to
-        // its rate.
+        // Each gateway draws an exponentially distributed number whose rate is the gateway's headroom. The probability
+        // that a gateway draws the smallest number is then proportional to its headroom.
         let draw = -(1.0 - chance()).ln() / loads.headroom(candidate);
         order.push((Reverse((candidate.is_healthy, proximity)), draw, index));
     }

@@ -1,4 +1,5 @@
-//! The `Listings` call: a gateway sends its own listing, and receives all listings that its core node knows.
+//! The `Listings` call: a gateway sends its own listing (its addresses, health and load), and receives all listings
+//! that its core node knows.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -26,7 +27,8 @@ impl CoreLink {
     }
 }
 
-/// The core node's end of the call.
+/// The core node's handler for the `Listings` call, in which a gateway sends its own listing and receives all known
+/// ones.
 pub(super) struct ListingsMethod(pub(super) Arc<GatewayDirectory>);
 
 impl UnaryService<proto::Listing> for ListingsMethod {

@@ -51,7 +51,7 @@ pub(crate) struct AuditedAction<'a> {
     operation: Operation,
     actor: String,
     began: TimeMs,
-    /// `None` once the action is recorded.
+    /// The details to write to the audit log. `None` once the action has been recorded.
     details: Option<AuditDetails>,
 }
 
@@ -107,8 +107,8 @@ impl Drop for AuditedAction<'_> {
     }
 }
 
-/// Records that an administrator sends messages as the system. Sends do not pass through a handler, and their outcome
-/// is not awaited.
+/// Records in the audit log that an administrator is sending messages as the system user. Sends do not pass through a
+/// request handler, so they are recorded here, without waiting for their outcome.
 pub(crate) fn record_sends(core: &LocalCore, messages: &[Outgoing]) {
     let destination = |message: &Outgoing| proto::Outgoing {
         conversation: convert::id_bytes(message.conversation.0),

@@ -11,7 +11,7 @@ impl<G: GatewayHandle> RemoteCore<G> {
     pub(crate) async fn keep_exchanging_listings(cores: Weak<Self>, directory: Arc<GatewayDirectory>) {
         while let Some(cores) = cores.upgrade() {
             let next = tokio::time::Instant::now() + REFRESH_INTERVAL;
-            // Waiting for the link lets a gateway that has just connected report at once.
+            // Wait for the link to a core node, so that a gateway sends its listing as soon as it has connected.
             if cores.wait_for_link(next).await.is_some() {
                 cores.exchange_listings(&directory).await;
             }

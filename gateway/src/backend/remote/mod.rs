@@ -47,7 +47,7 @@ use crate::wire::operation::{Effect, Operation};
 pub(super) const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 /// How long a request waits for a reachable core node, across all attempts.
 const RETRY_TIME_LIMIT: Duration = Duration::from_secs(10);
-/// The reason for not using a core node that asks gateways to go elsewhere.
+/// The error message for a core node that is not used because it asks gateways to connect to another node.
 const CORE_IS_LEAVING: &str = "the core node is stopping or drained";
 
 /// The client through which a gateway `G` reaches its remote cores.
@@ -364,7 +364,8 @@ impl<G: GatewayHandle> Core for RemoteCore<G> {
     }
 
     fn detach(&self, _: GatewayId, connection: ConnectionId, user: UserId) {
-        // Without a link, no core holds a subscription for this connection.
+        // If there is no link to a core node, there is nothing to do: no core node holds a subscription for this
+        // connection.
         if let Some(link) = self.current_link() {
             link.detach(connection, user);
         }

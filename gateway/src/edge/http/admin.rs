@@ -14,8 +14,8 @@ use super::media::json_error_response;
 use crate::edge::session::{count_admin_refusal, is_admin_token};
 use crate::wire::operation::{Operation, Who};
 
-/// The request extension that marks a request on a listener that is not for administrators. The handler needs it for
-/// `hello`, which carries its token in the body.
+/// The request extension that marks a request as having arrived on a listener that does not serve administrators. The
+/// handler needs it to check a `hello` request, whose token is in the body.
 #[derive(Clone, Copy)]
 pub(super) struct NonAdminListenerMarker;
 

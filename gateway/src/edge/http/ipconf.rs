@@ -50,7 +50,7 @@ pub(super) async fn list_gateways(State(pages): State<HttpState>, request: Reque
     let client = ClientLocation { address, zone: &zone, requested_host: authority.as_ref().map(Authority::host) };
     let ranked = pages.ipconf.directory.rank_for(client, Instant::now(), rand::random);
     let gateways: Vec<Json> = ranked.iter().map(|listing| describe(listing)).collect();
-    // A cache would give the same order to all of its clients.
+    // Forbid caching, because an HTTP cache would give all of its clients the gateways in the same order.
     ([(CACHE_CONTROL, "no-store")], axum::Json(json!({"gateways": gateways}))).into_response()
 }
 

@@ -1,4 +1,4 @@
-//! The gateway's own health, as `GET /v1/ipconf` ranks it.
+//! Reports the gateway's own health, which `GET /v1/ipconf` uses to rank the gateways.
 
 use super::gateway::Gateway;
 use crate::backend::ipconf::Health;

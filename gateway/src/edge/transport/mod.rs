@@ -89,7 +89,7 @@ async fn client_address(gateway: &Gateway, stream: &mut TcpStream) -> io::Result
     }
     let within = Duration::from_secs(gateway.limits().handshake_seconds);
     let source = tokio::time::timeout(within, proxy_protocol::read_client_address(stream)).await?;
-    // A health check that connects and closes is not an error.
+    // Do not treat it as an error if a client, such as a health check, connects and closes again.
     if let Err(error) = &source
         && error.kind() == io::ErrorKind::InvalidData
         && gateway.limiter().may_log_about(peer, Instant::now())

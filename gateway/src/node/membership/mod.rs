@@ -36,7 +36,7 @@ use super::error::StartError;
 
 /// The directories that hold a node's replicas.
 const REPLICA_DIRS: [&str; 3] = ["journal", "segments", "store"];
-/// Maximum size of the files of this module. The largest lists a few thousand node ids.
+/// Maximum size of the files that this module stores. The largest of them lists a few thousand node ids.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// What a cluster node needs in order to open its shards.
@@ -53,7 +53,8 @@ impl Member {
         Member { file, joined: None }
     }
 
-    /// Caches the peers that an admission names. The caller then writes `cluster.toml` and `node.toml`.
+    /// Caches the peers listed in the cluster's response to this node's join request. The caller then writes
+    /// `cluster.toml` and `node.toml`.
     pub(super) fn admitted(dir: &Path, admission: &Admission) -> Result<Member, StartError> {
         let cached = CachedPeers { list: admission.peers.clone(), has_joined: true };
         cached.write(dir, admission.cluster).map_err(io("write", &dir.join(peers_file::PEERS_FILE)))?;

@@ -48,8 +48,9 @@ struct Rejoining {
 }
 
 impl Loss {
-    /// How long to wait for the admission. With a corrupt journal the node gives up, because the operator may have to
-    /// repair it. Without a journal there is nothing else to do.
+    /// How long to wait for the cluster to admit this node again. With a corrupt journal the node gives up after a
+    /// timeout, because the operator may have to repair the journal. With a missing journal the node has no
+    /// alternative, so it waits forever.
     fn patience(self) -> Duration {
         match self {
             Loss::Corrupt => CLUSTER_UNREACHABLE_TIMEOUT,
@@ -59,7 +60,8 @@ impl Loss {
 }
 
 impl PreparedNode {
-    /// Gets new replicas in place of the lost ones. Fails with `cause` if no peer can supply them.
+    /// Rejoins the cluster to get new replicas in place of those that this node has lost. Fails with `cause` if no peer
+    /// can supply them.
     pub(super) async fn rejoin(
         &mut self,
         member: &Member,

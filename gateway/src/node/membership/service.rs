@@ -74,8 +74,8 @@ fn has_core_in_service(sequencer: &Sequencer, map: &ClusterMap) -> bool {
     cores.into_iter().any(|(node, _)| !is_out_of_service(map, node) && sequencer.hears(node))
 }
 
-/// Publishes this node's address for gateways, forgets removed nodes, and deletes replicas that were set aside. `key`
-/// is the key of this node's data directory.
+/// Publishes this node's address for gateways, deletes the metadata of removed nodes, and deletes damaged replicas that
+/// were set aside. `key` is the key of this node's data directory.
 async fn run_upkeep(components: Weak<Components>, node: NodeId, key: u128, damaged: PathBuf) {
     let mut has_damaged_replicas = damaged.exists();
     while let Some(components) = components.upgrade() {

@@ -39,7 +39,8 @@ const ERASURE_REQUEST_MS_MAX: u64 = 60_000;
 pub struct SurvivorReport {
     /// The end of each shard's log.
     pub logs: Vec<LogEnd>,
-    /// The inboxes that disagree with their senders' outboxes. A recovery skips the effects in between.
+    /// The inboxes that disagree with their senders' outboxes. A recovery skips the cross-shard messages (effects) that
+    /// lie between the inbox's position and the outbox's.
     pub mismatches: Vec<Mismatch>,
     /// The users whose erasure a recovery repeats, because some shard may lack it.
     pub erasures: BTreeSet<UserId>,
@@ -130,7 +131,8 @@ fn apply_journal(replica: &mut ReplayedShard, journal: &Journal, shard: ShardId)
     let end: LogIndex = journal.last_index(shard).next();
     while replica.last().index.next() < end {
         let entries = journal.read(shard, replica.last().index.next()..end, REPLAY_BATCH_BYTES)?;
-        // Entries of an older term are left from before the replica installed another replica's segments.
+        // Stop at entries of an older term. They are stale leftovers from before this replica installed another
+        // replica's segments.
         if entries.first().is_none_or(|first| first.id.term < replica.last().term) {
             break;
         }
@@ -139,7 +141,7 @@ fn apply_journal(replica: &mut ReplayedShard, journal: &Journal, shard: ShardId)
     Ok(())
 }
 
-/// Returns, for each shard, the erasures that another shard records and that this one may have lost.
+/// Returns, for each shard, the user erasures that it may have lost but that are recorded on another shard.
 fn missing_erasures(sets: &[Arc<SegmentSet>]) -> Result<Vec<Erased>> {
     let recorded = sets.iter().map(|set| erasure::recorded_in(set)).collect::<Result<Vec<_>>>()?;
     let mut latest = BTreeMap::<UserId, TimeMs>::new();

@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 
 use crate::runtime::Instant;
 
-/// How long a shard may apply nothing while requests wait, before it counts as stalled. A commit on a slow disk takes
-/// less.
+/// How long a shard may go without applying an entry, while requests are waiting, before it counts as stalled. Even on
+/// a slow disk, a commit takes less time than this.
 pub(super) const STALL_TIME: Duration = Duration::from_secs(1);
 /// Maximum number of forwarded requests that may wait for one stalled shard. It is low enough that even a hundred
 /// stalled shards leave room in the forwarding stream for other requests.

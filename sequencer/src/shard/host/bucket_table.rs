@@ -34,7 +34,8 @@ impl ShardLayout {
         ShardLayout { history, table: divide_buckets_evenly(shards) }
     }
 
-    /// The layout with which the meta shard is initialized. It owns no bucket and sends no effect.
+    /// The layout with which the meta shard is initialized. That shard owns no hash buckets and sends no messages
+    /// (effects) to other shards.
     pub(crate) fn without_buckets(history: HistoryId) -> ShardLayout {
         ShardLayout { history, table: Vec::new() }
     }

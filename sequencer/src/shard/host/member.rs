@@ -2,9 +2,10 @@
 //!
 //! Invariants:
 //!
-//! - A node that its peers refuse fails without changing its data.
-//! - Replicas with a generation above 0 are created in the process that was admitted with that generation. A later start
-//!   may only complete that work, so a wiped journal never recreates a replica under its old id.
+//! - If its peers refuse a node, the node fails to start and its data is unchanged.
+//! - A node that rejoins after losing its replicas is admitted with a new generation number, above 0. Replicas of that
+//!   generation are first created by the process that was admitted. A later start may only finish creating them, so a
+//!   node whose journal was wiped never recreates a replica under its old id.
 
 use std::sync::Arc;
 
@@ -37,9 +38,9 @@ pub struct MemberOptions {
     /// The generation (part of the replica id) that the cluster assigned to the node's replicas when the node joined.
     /// Set it only in the process that performed that join.
     pub joined: Option<u32>,
-    /// The node's address, if it is no longer the one that its peers know.
+    /// The node's new address, if it differs from the address that its peers know.
     pub new_address: Option<String>,
-    /// A fingerprint of the keys that sign tokens. A joining node must present the same.
+    /// A fingerprint of the keys that sign tokens. A joining node must present the same fingerprint.
     pub common: String,
     /// Rate limit for sending segments to replicas that catch up, in bytes per second.
     pub move_bytes_per_second: u64,

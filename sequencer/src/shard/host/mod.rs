@@ -67,7 +67,7 @@ pub(super) struct RunningTasks {
     /// The peers, if this node is in a cluster.
     pub(super) nodes: Option<Arc<PeerConnections>>,
     pub(super) memory: MemoryBudgetState,
-    /// `None` in read-only recovery mode.
+    /// The node's maintenance tasks, such as repairs and scrubs. `None` in read-only recovery mode.
     pub(super) maintenance: Option<Arc<super::maintenance::Maintenance>>,
 }
 

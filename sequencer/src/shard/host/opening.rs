@@ -304,7 +304,8 @@ impl ShardOpener {
         recovered.shards.push(shard);
     }
 
-    /// Asks the peers on the caller's task, so that the wait for them ends if the start is abandoned.
+    /// Starts one shard. The peers are asked about lost entries on the caller's task, not on a spawned one, so that the
+    /// wait for them is cancelled if startup is abandoned.
     async fn start_shard(self: &Arc<Self>, id: ShardId) -> Result<StartedShard> {
         if !self.is_new {
             self.startup.set_stage(id, StartupStage::AskingPeers);

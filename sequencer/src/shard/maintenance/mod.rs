@@ -38,7 +38,7 @@ use monitor::DiskHealth;
 use peers::MaintenancePeers;
 use scrub::Scrubber;
 
-/// The maintenance of one node.
+/// A node's maintenance work: repairs, scrubs and health monitoring.
 pub(crate) struct Maintenance {
     node: NodeId,
     journal: Journal,

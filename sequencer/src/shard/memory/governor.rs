@@ -43,7 +43,8 @@ const DEDUP_WINDOW_BURST_THRESHOLD_BYTES: u64 = 160 << 10;
 const BURST_CLEANUP_TURNOVERS: u32 = 4;
 /// The retry delay after a proposal was refused.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// The end of refusals is logged after this time without any. At the limit, they start and stop many times a second.
+/// How long no message must have been refused for lack of memory before the end of the refusals is logged. The delay is
+/// needed because, at the memory limit, refusals start and stop many times a second.
 const REFUSALS_END_AFTER: Duration = Duration::from_secs(5);
 
 /// Enforces the memory budget of one node.

@@ -21,8 +21,8 @@ const TAIL_BYTES_MIN: u64 = 256 << 10;
 /// Minimum cache size. It lets the journal cache hold the entries that are about to be replicated or applied, and the
 /// block cache hold the blocks of a few reads.
 const CACHE_BYTES_MIN: u64 = 4 << 20;
-/// A shard with fewer unsealed records than this does not write a segment file before `seal_age`, unless memory is
-/// short.
+/// A shard does not write a segment file before `seal_age` if it has fewer than this many records to put in it, unless
+/// memory is short.
 const EARLY_SEAL_RECORDS_MIN: u64 = 1024;
 /// While memory is short, entries are written to segment files sooner: the usual age limit, `MemoryBudget::turnover`,
 /// is divided by this number.
@@ -154,8 +154,9 @@ impl MemoryPolicy {
         };
     }
 
-    /// The bytes of the memory budget that are left for the caches that have no fixed size. Expected growth is set
-    /// aside too, but since it is only a prediction, it leaves the caches an eighth of the shared memory.
+    /// The bytes of the memory budget that are left for the caches that have no fixed size. The expected growth in
+    /// memory use is subtracted too. Since that growth is only a prediction, subtracting it never reduces the result
+    /// below an eighth of the shared budget.
     fn room_for_caches(&self, usage: &MemoryUsage) -> u64 {
         let MemoryBudget { shared_bytes, tail, journal_cache, block_cache, .. } = self.budget;
         let caches = [(tail, usage.tails), (journal_cache, usage.journal_cache), (block_cache, usage.block_cache)];

@@ -35,7 +35,7 @@ impl CompactionPause {
         core.sealing().set_pause_requested(true);
         let begun = CompactionPause(core.clone());
         let core = core.clone();
-        // This fails only if the runtime is stopping.
+        // Ignore the error, which occurs only if the runtime is stopping.
         let _ = runtime::blocking(move || drop(core.sealing().building.write())).await;
         begun
     }

@@ -193,7 +193,7 @@ impl Sealing {
         self.progress.lock().published
     }
 
-    /// The checkpoint at the end of the published segments.
+    /// The Raft checkpoint as of the last log entry in the published segment files.
     pub(crate) fn checkpoint(&self) -> Option<Checkpoint> {
         self.progress.lock().checkpoint.clone()
     }
@@ -341,7 +341,7 @@ impl Sealing {
     pub(crate) fn notify_segment_published(&self, generation: u64, sealed: &Arc<SegmentSet>) {
         let mut wanted = self.wanted.lock();
         for (_, give) in wanted.extract_if(.., |(at, _)| *at <= generation) {
-            // The waiter may be gone.
+            // Ignore a send error, which only means that the receiver has stopped waiting.
             drop(give.send(sealed.clone()));
         }
     }

@@ -30,7 +30,7 @@ impl RateLimiter {
         }
     }
 
-    /// How long to wait before these bytes are written.
+    /// Reserves `bytes` of the rate limit, and returns how long to wait before writing them.
     fn reserve_bytes(&mut self, bytes: u64, now: Instant) -> Option<Duration> {
         self.paid = self.paid.max(now) + Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
         let ahead = self.paid.saturating_duration_since(now);

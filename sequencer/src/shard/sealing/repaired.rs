@@ -1,6 +1,7 @@
 //! Changes a shard's manifest on behalf of a repair.
 //!
-//! Invariant: no seal, merge or install changes the manifest at the same time.
+//! Invariant: nothing else changes the manifest at the same time, whether by writing a new segment, merging segments or
+//! installing another replica's segments.
 
 use std::sync::Arc;
 

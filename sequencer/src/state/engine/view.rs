@@ -197,7 +197,7 @@ impl<'a> StateView<'a> {
         }
     }
 
-    /// A user's relation to a peer, if this is the user's home shard.
+    /// A user's relation to a peer, if this shard stores the user's account.
     pub fn relation(&self, user: UserId, peer: UserId) -> Option<&'a RelationRow> {
         match self.state.relations.near(&(user, peer)) {
             Some(row) => row,
@@ -255,7 +255,7 @@ impl<'a> StateView<'a> {
         }
     }
 
-    /// A user's upload usage, if this is their home shard.
+    /// A user's upload usage, if this shard stores the user's account.
     pub fn uploads(&self, user: UserId) -> Option<&'a UploadsRow> {
         match self.state.uploads.near(&user) {
             Some(row) => row,

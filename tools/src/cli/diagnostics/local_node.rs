@@ -35,7 +35,8 @@ pub(super) struct LocalNode {
 
 impl LocalNode {
     pub(super) async fn examine(config: Config) -> anyhow::Result<LocalNode> {
-        // The certificate is for the node's public name, whereas these requests go to a local address.
+        // Skip certificate verification: the certificate is for the node's public name, but these requests go to a
+        // local address.
         let http = Client::builder().tls_danger_accept_invalid_certs(true).redirect(reqwest::redirect::Policy::none());
         let http = http.no_proxy().timeout(REQUEST_TIMEOUT).build()?;
         let read_identity = || HeldDataDir::hold(&config.data_dir).map(|held| held.identity().clone());

@@ -124,7 +124,8 @@ impl Client {
                 object_store::Error::AlreadyExists { .. } => io::ErrorKind::AlreadyExists,
                 _ => io::ErrorKind::Other,
             };
-            // The message includes its causes, so a chain of them would repeat it.
+            // Keep only the error's text. It already includes the causes, so keeping the source chain would print them
+            // twice.
             io::Error::new(kind, error.to_string())
         })
     }

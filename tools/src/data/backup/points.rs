@@ -24,7 +24,8 @@ pub struct Range {
     pub to: TimeMs,
 }
 
-/// Splits backups into chains, in which each backup but the first has the entries since its predecessor.
+/// Splits backups into chains. Each backup in a chain, except the first, includes the log entries written since the
+/// previous backup.
 fn split_into_chains(saves: &[Save]) -> Vec<&[Save]> {
     saves.chunk_by(follows).collect()
 }

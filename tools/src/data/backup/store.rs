@@ -118,8 +118,9 @@ impl Store {
         Ok(Reservation { number: newest.unwrap_or(0) + 1, _directory_lock: Some(lock) })
     }
 
-    /// A bucket has no lock that ends with its holder's process. So each attempt takes a number that is never used
-    /// again, and concurrent backups share only segment files, which are uploaded atomically.
+    /// Reserves a backup number in an S3 bucket. A bucket offers no lock that is released when the holder's process
+    /// exits. So each attempt takes a number that is never used again, and concurrent backups share only segment files,
+    /// which are uploaded atomically.
     fn reserve_in_bucket(&self, bucket: &Bucket) -> anyhow::Result<u64> {
         let names = self.metadata_file_names()?;
         if names.is_empty() && !(bucket.list("")?.is_empty() && bucket.list_dirs("")?.is_empty()) {

@@ -18,7 +18,7 @@ const PAGE_BYTES: usize = 4096;
 /// Duration of each baseline measurement.
 const MEASURE_DURATION: Duration = Duration::from_millis(700);
 
-/// Results of a bare loop that writes and syncs fixed-size blocks in a prewritten file.
+/// Results of the baseline measurement: a plain loop that writes and syncs fixed-size blocks in a prewritten file.
 #[derive(Clone, Debug, Serialize)]
 pub struct SyncBaseline {
     /// Size of each block.

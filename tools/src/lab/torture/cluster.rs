@@ -321,7 +321,7 @@ impl Cluster {
         self.turnover.as_mut().context("the run has no spare machine")
     }
 
-    /// Returns the node at a position.
+    /// Returns the node that currently fills the position `replica` in the test cluster.
     pub fn node(&mut self, replica: Replica) -> anyhow::Result<&mut Node> {
         let at = usize::from(replica.0).checked_sub(1);
         at.and_then(|at| self.nodes.get_mut(at)).with_context(|| format!("there is no node {}", replica.0))

@@ -65,7 +65,7 @@ impl Injector {
 }
 
 impl CorruptFile {
-    /// Fails while the file is still at its path, and has been neither replaced nor merged away.
+    /// Fails if the corrupted file is still in place, that is, it has been neither replaced nor removed by a merge.
     fn ensure_is_gone(&self) -> anyhow::Result<()> {
         let inode = self.file.metadata()?.ino();
         let is_there = std::fs::metadata(&self.path).is_ok_and(|found| found.ino() == inode);

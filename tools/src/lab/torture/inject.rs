@@ -1,7 +1,7 @@
 //! Executes a fault plan.
 //!
-//! Invariants, also when faults overlap: a process has one fault at a time, one fault at a time changes the cluster
-//! map, and one fault at a time destroys data.
+//! Invariants, which hold even when faults overlap: at any time, each process has at most one fault, at most one fault
+//! changes the cluster map, and at most one fault destroys data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

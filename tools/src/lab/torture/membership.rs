@@ -109,7 +109,8 @@ impl Injector {
         self.until_reported(replica, |report| report.generation > generation && is_settled(report)).await
     }
 
-    /// Starts a new node at a position, and sends the position's clients there once it is ready.
+    /// Starts a new node to replace the one at position `replica` in the test cluster. Once the new node is ready,
+    /// redirects the old node's clients to it.
     async fn add_successor(&self, replica: Replica, chance: &mut SmallRng) -> anyhow::Result<()> {
         with_cluster(&self.cluster, move |cluster| cluster.start_successor(replica)).await?;
         if self.wait_for_time_to_kill(chance).await {

@@ -10,7 +10,7 @@ use super::{ListedGateway, unreachable};
 use crate::{Error, Options, Tls};
 
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
-/// Further gateways of a list are ignored.
+/// Maximum number of gateways taken from a server's list. Any further gateways are ignored.
 const GATEWAYS_MAX: usize = 16;
 
 #[derive(Deserialize)]

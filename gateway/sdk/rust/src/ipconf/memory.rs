@@ -1,7 +1,8 @@
-//! The last list of gateways of each server.
+//! Remembers the list of gateways that each server last returned.
 //!
-//! Like a DNS cache, the lists belong to the process. A session and its token source connect separately, and both need
-//! them when the configured URLs are down. The file is only a cache, so errors in reading or writing it are ignored.
+//! Like a DNS cache, the lists are shared by the whole process. A session and its token source connect separately, and
+//! both need the lists when the configured URLs are down. The file that stores the lists is only a cache, so errors in
+//! reading or writing it are ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -36,12 +37,12 @@ pub fn remember_in(file: &Path) {
     *memory = Memory { lists, file: Some(file.to_owned()) };
 }
 
-/// The last list of `server`. Empty if there is none.
+/// The list of gateways that `server` last returned. Empty if none is remembered.
 pub(super) fn recall(server: &str) -> Vec<ListedGateway> {
     MEMORY.lock().lists.get(server).cloned().unwrap_or_default()
 }
 
-/// Replaces the list of `server`.
+/// Replaces the remembered list of gateways for `server`.
 pub(super) fn remember(server: &str, gateways: &[ListedGateway]) {
     let mut memory = MEMORY.lock();
     let previous = memory.lists.remove(server).unwrap_or_default();

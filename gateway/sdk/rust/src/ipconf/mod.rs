@@ -30,9 +30,9 @@ pub use memory::remember_in;
 #[serde(default)]
 #[non_exhaustive]
 pub struct ListedGateway {
-    /// The `host:port` of its client port. Empty if it advertises none.
+    /// The `host:port` of the gateway's client port. Empty if the gateway advertises none.
     pub tcp: String,
-    /// The URL of its WebSocket. Empty if it advertises none.
+    /// The gateway's WebSocket URL. Empty if the gateway advertises none.
     pub websocket: String,
     /// The gateway's zone. Empty if it has none.
     pub zone: String,

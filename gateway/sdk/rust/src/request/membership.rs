@@ -26,7 +26,7 @@ pub enum NodeAction {
 pub enum NodeMedia {
     /// The node is expected to store no media files. The removal is refused if it may have any.
     RequireNone,
-    /// The files have been copied to this node.
+    /// The departing node's media files have been copied to the node with this id.
     Heir(NodeId),
     /// The files are lost.
     GiveUp,
@@ -42,7 +42,7 @@ pub struct NodeChange {
     pub state: String,
     /// The current stage of the membership change, as text for operators.
     pub stage: String,
-    /// Whether no change of this node is in progress.
+    /// Whether this node has no membership change, such as a drain or removal, in progress.
     pub is_finished: bool,
     /// The number of shards whose members match the cluster's current plan.
     pub shards_done: u32,
@@ -52,7 +52,8 @@ pub struct NodeChange {
     pub voters: Vec<NodeId>,
     /// The node's generation number, which increases whenever the node joins with an empty disk.
     pub generation: u32,
-    /// Of two reports, the one with the higher version is newer.
+    /// The version of the cluster map that this report is based on. Of two reports, the one with the higher version is
+    /// newer.
     pub map_version: u64,
 }
 

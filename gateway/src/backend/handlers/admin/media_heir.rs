@@ -19,7 +19,7 @@ use crate::wire::body::{encode, parse};
 use crate::wire::operation::Operation;
 use crate::wire::proto::StoredMedia;
 
-/// Timeout for a node's answer, which takes a few hundred file system calls.
+/// Timeout for another node's response. Producing the response takes that node a few hundred file system calls.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Decides what happens to the media files of `node` when it is removed, from the operator's choice: another node

@@ -17,7 +17,7 @@ use crate::backend::local::LocalCore;
 use crate::wire::body::{encode, parse};
 use crate::wire::proto;
 
-/// Retry delay while the cluster map has no leader: about the time of an election.
+/// Retry delay while the shard that stores the cluster map has no leader. It is about as long as an election takes.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The state name reported for a node that is no longer in the cluster map.
 const REMOVED: &str = "removed";

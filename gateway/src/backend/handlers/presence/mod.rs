@@ -191,8 +191,8 @@ async fn merge_presence_with_peers(core: &LocalCore, here: Presence) -> Presence
     there.fold(here, Presence::with)
 }
 
-/// Whether another node is up and may have clients. A node that is still copying the shards is up, but has none, and
-/// answers no questions about presence.
+/// Whether another node is up and may have clients. A joining node that is still copying the shards is up, but it has
+/// no clients and does not answer presence queries.
 fn may_have_clients(core: &LocalCore, node: NodeId) -> bool {
     let state = core.sequencer().cluster_map().and_then(|map| Some(map.node(node)?.state));
     core.sequencer().hears(node) && state != Some(NodeState::Joining)

@@ -138,7 +138,7 @@ fn collect_nested(messages: impl Iterator<Item = MessageDescriptor>) -> BTreeSet
 fn is_required(field: &FieldDescriptor, direction: Direction) -> bool {
     match direction {
         Direction::Request => is_required_in_requests(field),
-        // A text field is absent when its base64 form replaces it.
+        // A text field is not required in a response, because its base64 form may replace it.
         Direction::Response => !field.supports_presence() && Form::of(field) != Form::Text,
     }
 }

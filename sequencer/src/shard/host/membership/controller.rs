@@ -30,7 +30,7 @@ impl Membership {
     async fn draining_nodes_that_are_down(&self, map: &ClusterMap) -> Vec<NodeId> {
         let mut down = Vec::new();
         for record in map.nodes().iter().filter(|record| record.state == NodeState::Draining) {
-            // A controller that has just started has not heard from any node yet, so it also asks.
+            // Also query the node directly, because a controller that has just started has not heard from any node yet.
             if !self.clock.has_responded_recently(record.node) && self.health_of(record.node).await.is_none() {
                 down.push(record.node);
             }
@@ -39,7 +39,8 @@ impl Membership {
     }
 }
 
-/// Whether the controller has a step to make, or would have one if a draining node went down.
+/// Whether the controller can advance the cluster map to its next stage now, or could do so if a draining node went
+/// down.
 fn needs_controller(map: &ClusterMap) -> bool {
     lifecycle::advance(map, |_| true) != *map
 }

@@ -83,7 +83,8 @@ impl Membership {
                 return;
             }
             applied.await;
-            // A busy shard applies thousands of entries a second.
+            // Pause between checks. A busy shard applies thousands of entries a second, too many to check after each
+            // one.
             runtime::sleep(RETRY_DELAY).await;
         }
     }
@@ -140,7 +141,7 @@ pub(super) fn applied_map(meta: &Shard) -> Option<Arc<ClusterMap>> {
     meta.read(|state, _| state.cluster_map().cloned())
 }
 
-/// The map as of a linearizable read. `None` if the meta shard has no leader, or has not been founded.
+/// The cluster map, read linearizably. `None` if the meta shard has no leader, or has not been initialized yet.
 pub(super) async fn current_map(meta: &Shard) -> Option<Arc<ClusterMap>> {
     meta.read_barrier().await.ok()?;
     applied_map(meta)

@@ -94,7 +94,8 @@ impl Membership {
         })
     }
 
-    /// Starts the tasks. `is_new` says that this process has just created the node's replicas.
+    /// Starts the tasks that manage cluster membership. `is_new` is true if this process has just created the node's
+    /// replicas.
     pub(super) fn start(self: &Arc<Self>, opener: Arc<ShardOpener>, is_new: bool) -> MembershipTasks {
         let (stop, stopped) = oneshot::channel();
         let (membership, may_have_lost_log) = (self.clone(), !is_new && self.may_have_had_meta_replica(&opener));
@@ -140,7 +141,7 @@ impl Membership {
         self.identity.replica
     }
 
-    /// The local replica of the meta shard, once it has a map.
+    /// The local replica of the meta shard, or `None` until that replica holds a cluster map.
     pub(crate) fn meta_shard(&self) -> Option<&Arc<Shard>> {
         self.meta.get()
     }

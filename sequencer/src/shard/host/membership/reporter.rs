@@ -15,7 +15,8 @@ use crate::shard::Shard;
 const CLIENT_MOVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Membership {
-    /// Makes this node's reports whenever the map calls for one. Runs forever.
+    /// Reports this node's state (caught up, drained, or at a new address) whenever the cluster map shows that a report
+    /// is needed. Runs forever.
     pub(super) async fn report_own_state(&self, meta: &Arc<Shard>) {
         let shards = self.until(|| self.data_shards.get()).await;
         loop {

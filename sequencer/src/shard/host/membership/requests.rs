@@ -20,7 +20,8 @@ use crate::{Command, Level, MapStep, NodeHealth, Outcome, PeerList, runtime};
 const WRITE_ATTEMPTS_MAX: usize = 16;
 /// When a membership change is validated, a node that does not answer within this time counts as down.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a change waits for the first map, which appears moments after an upgrade or a start.
+/// How long a membership change waits for the cluster map to be created, which happens shortly after an upgrade or a
+/// start.
 const FIRST_MAP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Sequencer {
@@ -86,7 +87,7 @@ impl Membership {
         self.admission(node, 0, PeerList::clone(&peers)).filter(|_| is_founder && is_certified)
     }
 
-    /// `None` while the data shards are opening.
+    /// Builds the response that admits a node to the cluster. Returns `None` while the data shards are still opening.
     fn admission(&self, node: NodeId, generation: u32, peers: PeerList) -> Option<Admission> {
         let shards = self.data_shards.get()?;
         let (history, level) = shards[0].read(|state, _| (state.history(), state.level()));
@@ -96,7 +97,8 @@ impl Membership {
 
     async fn meta_shard_for_changes(&self) -> Result<&Arc<Shard>, ChangeRefused> {
         let first = &self.data_shards.get().ok_or(ChangeRefused::Unavailable)?[0];
-        // Peers raise this node's level before they send it an entry of a higher one.
+        // Use the higher of the node's and the shard's format level. The node's level can be ahead, because peers raise
+        // it before they send the node a log entry of a higher level.
         if self.identity.level.get().max(first.level()) < Level::FIFTH {
             return Err(ChangeRefused::NeedsUpgrade);
         }
@@ -106,7 +108,7 @@ impl Membership {
         })
     }
 
-    /// Asks every node of the map for its condition.
+    /// Asks every node in the cluster map for its health: whether it responds, and whether its disk is full.
     async fn check_health(&self, map: &ClusterMap) -> Health {
         let ask = |node: NodeId| async move { Some((node, self.health_of(node).await?)) };
         let reports = join_all(map.nodes().iter().map(|record| ask(record.node))).await;

@@ -7,18 +7,19 @@
 use logstore::Manifest;
 use logstore::segment::{SegmentInfo, Span};
 
-/// What another replica has in place of a corrupt segment.
+/// The segment, if any, that another replica can supply to replace a corrupt one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Replacement<'a> {
     /// The same segment, or the result of merging or rewriting it.
     Segment(&'a SegmentInfo),
-    /// The replica has not written, merged or rewritten the data as far as this one has.
+    /// The other replica has no usable copy, because it is behind this one in writing, merging or rewriting segments.
     Behind,
     /// The replica has merged the segment with others that this replica has not written yet.
     Ahead,
 }
 
-/// Finds what the manifest `theirs` offers for the segment `corrupt` of the manifest `ours`.
+/// Finds a replacement for the segment `corrupt`, which is listed in this replica's manifest `ours`, in another
+/// replica's manifest `theirs`.
 pub(super) fn find_replacement<'a>(ours: &Manifest, corrupt: &SegmentInfo, theirs: &'a Manifest) -> Replacement<'a> {
     let Some(offered) = theirs.position(corrupt.span.first).map(|place| &theirs.segments()[place]) else {
         return Replacement::Behind;

@@ -27,7 +27,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 pub(in crate::shard) struct ReadRetry {
     first_failure: Option<Instant>,
     delay: Duration,
-    /// Whether no repair was in sight when the previous attempt failed.
+    /// Whether a repair looked impossible when the previous read attempt failed.
     was_hopeless: bool,
 }
 
@@ -42,7 +42,8 @@ impl ReadRetry {
         let is_hopeless = !is_quarantined || repairs.has_no_intact_copy(path);
         let now = Instant::runtime_now();
         let waited = now - *self.first_failure.get_or_insert(now);
-        // A segment also leaves quarantine when its repair has just finished, so one such attempt proves nothing.
+        // Give up only if repair looks impossible on two consecutive attempts. A segment that is not quarantined looks
+        // unrepairable, but that is also true of a segment whose repair has just finished.
         let stays_hopeless = std::mem::replace(&mut self.was_hopeless, is_hopeless) && is_hopeless;
         if !has_peers || (stays_hopeless && waited >= WAIT_MIN) {
             return Err(error);

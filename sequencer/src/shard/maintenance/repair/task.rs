@@ -172,8 +172,8 @@ impl RepairTask {
         self.publish(segment, Some((copy, theirs))).await
     }
 
-    /// Lists a downloaded copy, which comes with its node's manifest, in place of `corrupt`. Without a copy, reopens the
-    /// file.
+    /// Replaces the segment `corrupt` in the manifest with a downloaded copy. `copy` holds that file and the manifest
+    /// of the node that supplied it. If `copy` is `None`, reopens the existing file instead.
     async fn publish(&self, corrupt: &Arc<Segment>, copy: Option<(Arriving, Manifest)>) -> Result<(), RepairError> {
         let pause = CompactionPause::begin(&self.core).await;
         let (core, corrupt, disk) = (self.core.clone(), corrupt.clone(), self.fetcher.journal.disk().clone());

@@ -49,7 +49,8 @@ pub(crate) async fn run(shard: Arc<Shard>, options: SealingOptions) {
         }
         let due = next_due_merge(&shard);
         if due.is_none() {
-            // A repair may have supplied the result of a merge that was failing.
+            // No merge is due, so clear any merge error. A repair may have copied the output of the failing merge from
+            // a peer.
             report_merge_status(&shard, None);
         }
         let round = match due {

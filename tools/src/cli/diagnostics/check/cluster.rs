@@ -11,7 +11,8 @@ use crate::cli::diagnostics::local_node::LocalNode;
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// A node whose clock is further than this from the cluster's median gives up its leaderships.
 const CLOCK_OFFSET_MS_MAX: u64 = 500;
-/// A file may be this far in the future, because a network file system has a clock of its own.
+/// How far in the future a file's timestamp may be. Some tolerance is needed because a network file system has its own
+/// clock.
 const FILE_TIME_TOLERANCE: Duration = Duration::from_secs(60);
 
 /// Compares this machine's clock with the node's last start, and with the clocks of the other nodes.

@@ -90,8 +90,8 @@ fn is_in_memory(_: &Path) -> bool {
     false
 }
 
-/// Overwrites and syncs blocks of an allocated file, as the journal does. The file has no name, so nothing is left
-/// behind. Returns at least one time.
+/// Measures fsync times by overwriting and syncing blocks of a preallocated file, as the journal does. The file has no
+/// name, so nothing is left behind. Returns at least one measurement.
 fn time_syncs(directory: &Path) -> io::Result<Vec<Duration>> {
     let file = tempfile::tempfile_in(directory)?;
     file.write_all_at(&vec![0; SYNCS_MAX * SYNC_BLOCK_BYTES], 0)?;

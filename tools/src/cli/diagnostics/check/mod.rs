@@ -49,7 +49,7 @@ pub(super) enum Verdict {
     Skipped,
     /// The node can run, but has a problem that degrades it.
     Warning,
-    /// The node does not start, or loses data or availability.
+    /// The check found a problem that prevents the node from starting, or that makes it lose data or availability.
     Failed,
 }
 

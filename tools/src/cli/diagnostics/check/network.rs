@@ -73,7 +73,7 @@ fn is_cluster_node(config: &Config) -> bool {
     config.has_role(RoleName::Core) && (is_member || !config.cluster.join.is_empty())
 }
 
-/// Warns about addresses that other processes cannot list for this gateway.
+/// Warns if other processes would have no usable address for this gateway to give to clients.
 pub(super) fn check_advertised_addresses(config: &Config) -> Vec<Finding> {
     let is_one_of_several = is_cluster_node(config) || !config.has_role(RoleName::Core) || config.core.listen.is_some();
     if !config.has_role(RoleName::Gateway) || !is_one_of_several || config.ipconf.weight == 0 {

@@ -40,7 +40,7 @@ impl Location {
     /// Returns an address at this location that no process has listened on. `used` is the previous peer address.
     pub fn unused_address_after(&self, used: SocketAddr) -> std::io::Result<SocketAddr> {
         match self.namespace {
-            // The port after the first peer port is that for gateways.
+            // Add 2 to skip the port after the first peer port, which is used for gateway connections.
             Some(_) => Ok(SocketAddr::new(used.ip(), used.port() + 2)),
             None => free_port(None),
         }

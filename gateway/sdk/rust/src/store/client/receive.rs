@@ -12,7 +12,8 @@ use super::{Link, Store, StoreError, Update, Worker};
 use crate::session::is_retryable;
 use crate::{Backlog, Backoff, Event, Session, SessionOptions, SessionSender, TokenSource};
 
-/// The number of events after which no more are added to a transaction. A transaction blocks the application's reads.
+/// Once a transaction holds this many events, no more are added. The limit is needed because a transaction blocks the
+/// application's reads.
 const TRANSACTION_EVENTS_MAX: usize = 256;
 
 /// Closes the session when dropped. Otherwise the session would keep reconnecting until it had sent all of its queued
@@ -99,7 +100,7 @@ impl Worker {
     }
 }
 
-/// Waits for events, and adds those that are ready, so that they share one write to the disk.
+/// Waits for an event, and also takes any others that are ready, so that they can all be stored in one disk write.
 async fn take_events(session: &mut Session) -> Result<Vec<Event>, StoreError> {
     let mut events = session.next_group().await?;
     while events.len() < TRANSACTION_EVENTS_MAX

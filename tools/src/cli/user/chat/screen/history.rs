@@ -19,7 +19,7 @@ const JUMP_CONTEXT_ROWS: isize = 5;
 /// A view of one conversation's history.
 pub struct History {
     pub conversation: ConversationId,
-    /// The bottom row of the screen. `None` follows the end of the history.
+    /// The history row shown at the bottom of the screen. With `None`, the view stays at the end of the history.
     anchor: Option<Anchor>,
     /// The number of rows to scroll down the next time the screen is laid out.
     pending_scroll: isize,

@@ -15,7 +15,7 @@ use super::style::{self, ACCENT, ATTENTION, ERROR, MUTED, SELECTION_MARK};
 use crate::cli::user::chat::text::{measure, truncate, wrap};
 use crate::cli::user::record::{Names, RecordRow};
 
-/// Messages of one sender share a heading if they are sent within this time of it.
+/// Messages from one sender share a heading if they are sent within this time of the heading's first message.
 const SHARED_HEADING_WINDOW_MS: u64 = 5 * 60 * 1000;
 /// The width to which the description of an attachment or of custom content is shortened.
 const DESCRIPTION_CELLS_MAX: usize = 200;

@@ -1,4 +1,4 @@
-//! The pieces that several panes are drawn from.
+//! Drawing helpers that several panes share.
 
 use ratatui_core::layout::{Margin, Rect};
 use ratatui_core::terminal::Frame;
