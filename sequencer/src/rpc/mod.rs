@@ -60,7 +60,7 @@ pub(crate) use peer_list::PeerDirectory;
 pub use peer_list::{PeerList, StorePeers};
 pub(crate) use replicas::{ProposalHandler, Replicas};
 pub use requests::Answers;
-pub(crate) use requests::RequestHandler;
+pub(crate) use requests::{NODE_IS_STARTING, RequestHandler};
 pub use segments::MOVE_BYTES_PER_SECOND;
 pub(crate) use server::RpcServer;
 pub use tls::PeerTls;

@@ -10,6 +10,9 @@ use tonic::Status;
 
 use super::JoinHandler;
 
+/// The error of a request that arrives before the handler is installed.
+pub(crate) const NODE_IS_STARTING: &str = "the node is starting";
+
 /// A handler that returns a response or a human-readable error.
 pub type Answers = dyn Fn(Bytes) -> BoxFuture<'static, Result<Bytes, String>> + Send + Sync;
 
@@ -36,7 +39,7 @@ impl RequestHandler {
     }
 
     pub(crate) async fn handle(&self, question: Bytes) -> Result<Bytes, Status> {
-        let answers = self.answers.get().ok_or_else(|| Status::unavailable(crate::Sequencer::NODE_IS_STARTING))?;
+        let answers = self.answers.get().ok_or_else(|| Status::unavailable(NODE_IS_STARTING))?;
         answers(question).await.map_err(Status::aborted)
     }
 }

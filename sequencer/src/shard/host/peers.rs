@@ -29,7 +29,7 @@ impl Sequencer {
     }
 
     /// The reason that [`Sequencer::ask_node`] returns if the node answers its peers, but has not opened its shards yet.
-    pub const NODE_IS_STARTING: &str = "the node is starting";
+    pub const NODE_IS_STARTING: &str = crate::rpc::NODE_IS_STARTING;
 
     /// Sends an opaque request to the higher layers of another node. On failure, returns a human-readable reason.
     pub async fn ask_node(&self, node: NodeId, question: Bytes) -> std::result::Result<Bytes, String> {
