@@ -174,7 +174,7 @@ impl Shards {
         sending.finish()
     }
 
-    /// Seals the log entries of every shard into segment files.
+    /// Moves the log entries of every shard from the journal to segment files.
     pub fn seal(&self) {
         for shard in self.sequencer.shards() {
             loop {

@@ -21,7 +21,7 @@ pub enum Plant {
     AckBeforeQuorum = 3,
     /// Deduplication is skipped, so a resent message is stored again as a new message.
     SkipDedup = 4,
-    /// A user who has left a group can still see it.
+    /// Leaving a group is ignored in visibility checks, so a former member can still see the group.
     IgnoreLeave = 5,
     /// History reads return data that is up to a second old.
     StaleRead = 6,

@@ -33,7 +33,8 @@ pub enum Outcome {
     /// The effects (cross-shard messages) have been applied, by this command or an earlier one. `last` is the sequence
     /// number of the last effect applied from the sending shard.
     Effects {
-        /// The number of the last effect applied (a cumulative acknowledgement).
+        /// The sequence number of the last effect (cross-shard message) applied. It acknowledges all earlier effects
+        /// too.
         last: u64,
     },
     /// The command changed nothing and consumed no seq_id.

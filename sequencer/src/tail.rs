@@ -21,7 +21,7 @@ use crate::runtime::Instant;
 /// tail.
 const ENTRIES_PER_READ_MAX: usize = 256;
 
-/// One applied entry as tail readers see it.
+/// One applied log entry, as seen by readers of the buffer of recently applied entries (the tail).
 #[derive(Clone, Debug)]
 pub struct TailBatch {
     /// The results of applying the entry.
@@ -127,7 +127,7 @@ impl Tail {
         self.kept.ring.lock().clear(index);
     }
 
-    /// Drops entries up to `index`. Readers that have not reached it get a `Reset`.
+    /// Drops entries up to `index` from the buffer. Readers that have not reached that index get a `Reset`.
     pub(crate) fn forget_upto(&self, index: LogIndex) {
         self.kept.ring.lock().forget_upto(index);
     }

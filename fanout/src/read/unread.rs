@@ -45,7 +45,8 @@ pub(crate) struct UnreadSpan {
     pub range: VisibleRecords,
     /// The number of messages in the range, including the member's own messages and removed messages.
     pub countable: u64,
-    /// The ordinals (running message counts) at the start of the range (exclusive) and at its end (inclusive).
+    /// The conversation's running message counts (ordinals) at the start of the range (exclusive) and at its end
+    /// (inclusive).
     ordinals: (Ordinal, Ordinal),
     /// The number of others' messages in the range that are known to be recalled.
     recalled: u64,

@@ -22,7 +22,7 @@ use crate::RequestError;
 const STORE_WAIT: Duration = Duration::from_secs(1);
 /// The delay before an entry that could not be stored is proposed again.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// The most entries that wait in memory to be stored.
+/// Maximum number of audit entries that may wait in memory to be stored.
 const PENDING_MAX: usize = 4096;
 
 /// The audit log service.

@@ -226,7 +226,7 @@ impl Services {
         if (owned.len() as u64) < most {
             return Ok(());
         }
-        // This may be a retry of the request that created the last allowed bot.
+        // The owner is at the bot limit, but this may be a retry of the request that created their last bot.
         let named = self.accounts.named(name).await?;
         let is_there = named.is_some_and(|named| owned.contains(&named.user));
         is_there.then_some(()).ok_or_else(|| {

@@ -65,7 +65,8 @@ pub(super) struct MembershipFilters {
 }
 
 impl MembershipFilters {
-    /// The most users worth adding to one shard's filter. At this size the false positive rate is 86%.
+    /// Maximum number of users for which one shard's Bloom filter is still useful. At this size the false positive rate
+    /// is 86%.
     pub const USERS_MAX: usize = 1 << FILTER_WORDS_LOG2;
 
     /// Creates empty filters.

@@ -104,7 +104,7 @@ impl Presences {
         there.map(|(user, _)| *user).collect()
     }
 
-    /// Removes these users' devices at a gateway that has gone away.
+    /// Removes those devices of these users that were connected through a gateway that has gone away.
     pub fn forget(&self, gateway: GatewayId, users: &[UserId], now: TimeMs) {
         let mut known = self.0.lock();
         users.iter().for_each(|&user| known.remove_devices(user, now, |device| device.gateway == gateway));

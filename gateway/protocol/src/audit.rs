@@ -12,7 +12,8 @@ use prost_reflect::{DynamicMessage, FieldDescriptor, Value};
 use crate::operation::{Effect, Operation};
 use crate::{proto, schema};
 
-/// The string fields whose values are recorded. They name the cluster's own objects, not users.
+/// The string fields whose values are written to the audit log. They name cluster objects, such as keys and webhooks,
+/// not users.
 const NAME_FIELDS: [(&str, &str); 6] = [
     ("AddBotKey", "scopes"),
     ("CreateServiceKey", "name"),
@@ -33,7 +34,7 @@ const VALUES_MAX: usize = 8;
 /// Maximum length in bytes of a name that is recorded in the audit log.
 const NAME_BYTES_MAX: usize = 64;
 
-/// How the audit log treats an administrator's or a service key's request for an operation.
+/// Whether and how the audit log records an operation that an administrator or a service key requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Auditing {
@@ -41,7 +42,8 @@ pub enum Auditing {
     Always,
     /// Only some requests are recorded in the audit log, because a single task makes thousands of them.
     Sampled,
-    /// The operation reveals no credential and no message, or continues an action that is already recorded.
+    /// Never audited: the operation reveals no credential and no message, or continues an action that is already
+    /// recorded.
     Never,
 }
 
@@ -60,7 +62,7 @@ impl Operation {
     }
 }
 
-/// The recordable fields of one request and its response.
+/// The fields of one request and its response that may be written to the audit log.
 #[derive(Debug, Default)]
 pub struct AuditDetails {
     fields: Vec<(String, Vec<String>)>,
@@ -119,7 +121,8 @@ impl AuditDetails {
         }
     }
 
-    /// Adds a value unless it is a repetition. One value beyond the limit is kept, to show that there were more.
+    /// Adds a value unless it is already listed. One value beyond the limit is kept, to show that the list was cut
+    /// short.
     fn push(&mut self, name: &str, value: String) {
         let is_full = self.fields.len() >= DETAILS_MAX;
         match self.fields.iter_mut().find(|(known, _)| known == name) {

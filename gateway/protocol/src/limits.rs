@@ -57,7 +57,8 @@ pub const MINT_NAMES_MAX: usize = 1000;
 /// Maximum number of users, names and conversations in one request that checks, before an import, which of them already
 /// exist. A response frame has room for ten times as many.
 pub const IMPORT_LOOKUP_MAX: usize = 1000;
-/// Maximum number of audit entries, groups or recipients on one page. That many of the largest fit in a response frame.
+/// Maximum number of audit entries, groups or recipients on one page. A full page fits in a response frame even if
+/// every item has the maximum size.
 pub const OPERATOR_PAGE_MAX: usize = 250;
 /// Maximum number of open exports. Each may keep files on disk that compaction would have deleted.
 pub const EXPORTS_MAX: usize = 4;
@@ -68,8 +69,8 @@ pub const HTTP_CONNECTIONS_MAX: usize = 2 * HTTP_REQUESTS_MAX + HTTP_TRANSFERS_M
 pub const HTTP_REQUEST_BYTES_MAX: usize = 256 << 10;
 /// Timeout for receiving a whole HTTP request.
 pub const HTTP_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of concurrent HTTP requests. Each may hold a 1 MB response and its JSON, a few hundred megabytes in
-/// total.
+/// Maximum number of concurrent HTTP requests. Each may hold a 1 MB response and its JSON form, so together they may
+/// use a few hundred megabytes.
 pub const HTTP_REQUESTS_MAX: usize = 128;
 /// Maximum number of concurrent media transfers. Each holds one chunk in memory.
 pub const HTTP_TRANSFERS_MAX: usize = 128;

@@ -1,10 +1,10 @@
-//! The id that connects the log events of one client request, on its gateway and on the core node.
+//! The id that links the log events of one client request, on its gateway and on the core node.
 //!
-//! An id is the connection's id and the number that the client gave the request's frame, such as `8162-7`. Events carry
-//! it as a field of the span `request`. A gateway sends the number to a remote core node with the request.
+//! An id consists of the connection's id and the number that the client gave the request's frame, such as `8162-7`.
+//! Events carry it as a field of the span `request`. A gateway sends the number to a remote core node with the request.
 //!
-//! Invariant: only ids, operation names and error codes are logged here, and the text of internal errors. A request's
-//! body, and the text of other errors, may hold a user's secrets or words.
+//! Invariant: this module logs only ids, operation names, error codes and the text of internal errors. It never logs a
+//! request's body or the text of other errors, because they may contain a user's secrets or message text.
 
 use std::fmt;
 
@@ -70,7 +70,8 @@ impl RequestId {
         if cfg!(feature = "otlp") { self.span(Operation::Send) } else { Span::none() }
     }
 
-    /// The request's span. It has the highest level, so that an event carries the id whatever `log.level` is.
+    /// The request's tracing span. It has the `error` level, so that it is always enabled and events carry the request
+    /// id whatever `log.level` is.
     pub(crate) fn span(self, operation: Operation) -> Span {
         tracing::error_span!("request", request_id = %self, operation = operation.name())
     }

@@ -155,7 +155,7 @@ pub struct TlsConfig {
     pub cert: PathBuf,
     /// PEM file with the certificate's private key.
     pub key: PathBuf,
-    /// Whether the HTTP port uses the certificate too.
+    /// Whether the HTTP port also uses the TLS certificate, and so serves HTTPS.
     #[serde(default)]
     pub https: bool,
     /// Allows plaintext on non-loopback addresses: for `listen` without a certificate, for `http` without `https`, and

@@ -28,7 +28,7 @@ impl Origin {
         self.text == WILDCARD
     }
 
-    /// Whether the host is `localhost`, a name below it, or a loopback address.
+    /// Whether the host is `localhost`, a subdomain of it, or a loopback address.
     pub(crate) fn is_loopback(&self) -> bool {
         self.is_loopback
     }

@@ -95,8 +95,8 @@ impl Certificates {
         }
     }
 
-    /// Installs new certificates by calling `install`, unless that would replace a valid certificate with an expired or
-    /// not yet valid one.
+    /// Installs new certificates by calling `install`, unless that would replace a valid certificate with one that has
+    /// expired or is not yet valid.
     fn replace(&self, new: Vec<Validity>, install: impl FnOnce()) -> Result<(), String> {
         let (now, mut current) = (SystemTime::now(), self.validities.lock());
         let was_valid = |key: &str| current.iter().any(|old| old.key == key && old.is_valid(now));

@@ -21,7 +21,7 @@ pub(super) struct JoinClient {
     /// new replicas.
     pub(super) former_key: Option<u128>,
     pub(super) tls: Option<PeerTls>,
-    /// Receives the reason why the node is still waiting.
+    /// The readiness state, in which the reason why the node is still waiting is published.
     pub(super) readiness: Arc<Readiness>,
 }
 

@@ -76,7 +76,7 @@ impl Validity {
         Some(Validity { key, path: path.into(), not_before, not_after, logged: None })
     }
 
-    /// Whether peers accept the certificates at `now`.
+    /// Whether the certificates are within their validity period at `now`, so that peers accept them.
     pub(super) fn is_valid(&self, now: SystemTime) -> bool {
         matches!(self.state(now), ValidityState::Valid | ValidityState::Expiring)
     }

@@ -22,7 +22,7 @@ pub enum Part {
     JournalProofs,
     /// The header and checkpoint at the start of each journal file.
     JournalCheckpoints,
-    /// Zeros written to new journal files, and to recycled ones that must keep no old data.
+    /// Zeros written to new journal files, and to recycled files whose old data must be wiped.
     JournalZeros,
     /// Segments written directly from the journal, each with the entries since the previous segment.
     Seals,

@@ -130,7 +130,7 @@ impl Segment {
         self.directory.find(conversation, |fields| self.directory_row(conversation, fields))
     }
 
-    /// The directory rows of all conversations in the segment, in (bucket, conversation) order.
+    /// The rows of the segment's conversation directory, one per conversation, in (bucket, conversation) order.
     pub fn directory(&self) -> impl Iterator<Item = Result<DirectoryRow>> + '_ {
         let mut rows = self.directory.iter();
         std::iter::from_fn(move || rows.next(|conversation, fields| self.directory_row(conversation, fields)))

@@ -11,18 +11,18 @@ use logstore::id::{ReplicaId, ShardId};
 use crate::raft::change::MembershipView;
 use crate::row::Plan;
 
-/// What a shard's leader does next.
+/// The next step that a shard's leader takes in a membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Move {
     /// Waits until the previous membership change has committed, or until the shard has a leader that is not leaving.
     Wait,
-    /// Leaves the joint configuration that an interrupted change of voters left behind.
+    /// Completes an interrupted change of voters, by moving the Raft group out of its joint configuration.
     FinishJointChange,
     /// Removes learners (non-voting replicas) that are not in the placement plan.
     RemoveLearners(BTreeSet<ReplicaId>),
     /// Adds a learner.
     AddLearner(ReplicaId),
-    /// Changes the voters, in one joint change, once the new ones have caught up.
+    /// Changes the voters in one Raft joint consensus change, once the new voters have caught up.
     SetVoters(BTreeSet<ReplicaId>),
     /// Reports that the shard has reached the plan.
     Report,
@@ -47,7 +47,8 @@ pub(crate) fn next_move(plan: &Plan, shard: ShardId, view: &MembershipView, lead
     if view.voters() == voters {
         return Move::Report;
     }
-    // A planned voter is not a member yet if its node's old replica still votes. That replica is demoted first.
+    // Leave out planned voters that are not members yet. A planned voter cannot be added while an older replica on the
+    // same node still votes, so that older replica is demoted first.
     let members: BTreeSet<ReplicaId> = voters.into_iter().filter(|id| view.contains(*id)).collect();
     if members.is_empty() { Move::Wait } else { Move::SetVoters(members) }
 }

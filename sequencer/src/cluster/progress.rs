@@ -19,7 +19,7 @@ pub struct ChangeProgress {
     pub shards_done: u32,
     /// The number of shards, including the meta shard (which stores the cluster map).
     pub shards: u32,
-    /// The nodes that vote under the current plan.
+    /// The nodes that are voters in the cluster map's current plan.
     pub voters: Vec<NodeId>,
     /// The version of the cluster map that this progress report is based on.
     pub map_version: u64,
@@ -37,9 +37,9 @@ pub enum ChangeStage {
     ChangingMembers,
     /// The node is handing over the shards that it leads, and moving its clients to other nodes.
     Draining,
-    /// The node's replicas are leaving their shards.
+    /// The node's replicas are being removed from their shards' Raft groups.
     Retiring,
-    /// The node is in service, and no change of it is in progress.
+    /// The node is in service, and is not undergoing any membership change.
     Active,
     /// The node is drained.
     Drained,

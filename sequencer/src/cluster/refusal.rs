@@ -23,16 +23,16 @@ pub enum ChangeRefused {
     /// The node has left the cluster.
     #[error("node {0} has been removed from the cluster")]
     Removed(NodeId),
-    /// Another change is in progress.
+    /// Another membership change is in progress.
     #[error("{0} is in progress: wait for it to finish, or cancel it")]
     Conflict(Change),
     /// The node has not finished joining.
     #[error("node {0} is still joining: wait until it has caught up, or remove it")]
     StillJoining(NodeId),
-    /// No other node has all the data.
+    /// The node cannot leave, because no other node has all of the cluster's data.
     #[error("node {0} is the last node that has all of the cluster's data")]
     LastNode(NodeId),
-    /// No voter could take over the node's leaderships.
+    /// No other voter could become leader of the shards that the node leads.
     #[error(
         "no other voter can take over the leaderships of node {0}: that needs a voter that answers, is not drained and \
          has free disk space"
@@ -49,7 +49,7 @@ pub enum ChangeRefused {
     /// The node's media files were neither assigned to another node (an heir) nor declared abandoned.
     #[error("node {0} has media files in its data directory: copy them to another node and name it, or give them up")]
     MediaUndecided(NodeId),
-    /// A node was named as its own heir.
+    /// A node was named as its own heir (the node that takes over its media files).
     #[error("node {0} cannot inherit its own media files")]
     OwnHeir(NodeId),
     /// The replacement node, or the node that is to take over the media files (the heir), is drained or being removed.

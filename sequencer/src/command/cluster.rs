@@ -9,8 +9,9 @@ use crate::row::ClusterMap;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MapStep {
-    /// Replaces the map, as a compare-and-swap: it is refused unless the new map's version directly follows the stored
-    /// one. If the plan's number is unchanged, the stored list of pending shards is kept.
+    /// Replaces the cluster map, as a compare-and-swap: the write is refused unless the new map's version directly
+    /// follows the stored version. If the plan's number is unchanged, the stored list of shards that have not yet
+    /// reached the plan is kept.
     Write(ClusterMap),
     /// Reports that a shard's committed membership matches a plan. It is ignored if that plan has been superseded.
     Reached {

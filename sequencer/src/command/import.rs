@@ -5,8 +5,10 @@
 //!   in every shard, at homes    the conversation is hidden    └─▶ GiveUp      at homes, when all are there
 //! ```
 //!
+//! In the diagram, a "home" is the shard that stores a name or an account.
+//!
 //! Invariants: every step is idempotent, so an interrupted import is resumed by running it again. Ids, seq_ids,
-//! ordinals and times are preserved from the export.
+//! ordinals (running message counts) and times are preserved from the export.
 
 use bytes::Bytes;
 use logstore::RecordKind;

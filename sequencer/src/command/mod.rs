@@ -128,7 +128,7 @@ pub enum Command {
         user: UserId,
         /// The session.
         session: u64,
-        /// Hash of the secret presented.
+        /// The hash of the refresh secret that the client presented.
         presented: [u8; 32],
         /// Hash of the session's new refresh secret.
         next: [u8; 32],
@@ -184,7 +184,8 @@ pub enum Command {
         /// The incarnation of this shard's outbox that `upto` belongs to. Sequence numbers restart with each
         /// incarnation.
         incarnation: u64,
-        /// The sequence number of the last effect applied. It acknowledges all earlier ones too.
+        /// The sequence number of the last effect (cross-shard message) applied. It acknowledges all earlier effects
+        /// too.
         upto: u64,
     },
     /// Freezes the state rows changed since the previous `Seal`, so that they can be written to a segment file, and

@@ -76,8 +76,8 @@ impl MembershipView {
     }
 }
 
-/// Why a step of a membership change did not complete. The caller should read the membership again and decide anew,
-/// because a failed step may still have taken effect, wholly or in part.
+/// The reason why a step of a membership change did not complete. The caller should read the membership again before
+/// choosing the next step, because a failed step may still have taken effect, wholly or in part.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ChangeFailed {
     #[error("this node does not lead the shard")]
@@ -124,7 +124,7 @@ impl Group {
         self.change_uniform(view, ChangeMembers::ReplaceAllVoters(raft_ids(&voters))).await
     }
 
-    /// Ends a joint configuration, so that only its new voters vote.
+    /// Ends a Raft joint configuration, so that only the new set of voters remains.
     pub(crate) async fn finish_joint_change(&self, view: &MembershipView) -> Result<(), ChangeFailed> {
         self.change(view, ChangeMembers::AddVoterIds(BTreeSet::new())).await
     }

@@ -22,7 +22,7 @@ use openraft::alias::StoredMembershipOf;
 use crate::raft::membership::{decode_membership, encode_membership};
 use crate::raft::types::{RaftLogId, TypeConfig, log_id_from_raft, raft_log_id_of};
 
-/// A Raft membership, with the entry that set it.
+/// A Raft membership configuration, with the id of the log entry that set it.
 pub(crate) type Membership = StoredMembershipOf<TypeConfig>;
 
 const CHECKPOINT_FORMAT_VERSION: u8 = 1;

@@ -300,8 +300,8 @@ impl Group {
         *self.heard.lock()
     }
 
-    /// When this replica was last known to be current: it heard from the leader, or is the leader and heard from a
-    /// majority.
+    /// The last time at which this replica was known to be up to date: when it last heard from the leader or, if it is
+    /// the leader, from a majority.
     pub(crate) fn last_contact(&self) -> Instant {
         let (heard, answered) =
             (self.last_leader_contact(), self.leading_term().and_then(|_| self.last_majority_ack_at()));
@@ -357,7 +357,7 @@ impl Group {
     /// lists.
     pub(crate) async fn purge(&self, upto: LogIndex) -> Result<()> {
         self.behind.record_purge(upto);
-        // Without a snapshot, openraft purges nothing but still returns `Ok`.
+        // Take a snapshot first. Without one, openraft purges nothing but still returns `Ok`.
         self.raft.trigger().snapshot().await.map_err(|e| raft_error(self.shard, &e))?;
         match upto.0.checked_sub(1) {
             Some(upto) => self.raft.trigger().purge_log(upto).await.map_err(|e| raft_error(self.shard, &e)),

@@ -34,7 +34,7 @@ impl Group {
         self.leader_policy().lock().excluded = nodes.into_iter().collect();
     }
 
-    /// Sets whether this node avoids leadership for a reason of its own.
+    /// Sets whether this node avoids leading the shard because of a local condition that the node itself has detected.
     pub(crate) fn set_leadership_veto(&self, is_vetoed: bool) {
         self.leader_policy().lock().is_vetoed = is_vetoed;
     }

@@ -99,7 +99,8 @@ pub(crate) async fn detect_lost_entries(
                 "this replica has lost acknowledged entries; it will not vote until it has recovered them"
             )
         }
-        // Either the first start of a node that joins later than the others, or a replaced disk.
+        // The local replica is empty. Either this is the first start of a node that joins later than the others, or the
+        // node's disk was replaced.
         None => {
             tracing::warn!(
                 shard,

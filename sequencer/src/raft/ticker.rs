@@ -75,7 +75,7 @@ struct TickerState {
     /// Wakes the ticker's task in a simulation.
     changed_simulated: Notify,
     stop: AtomicBool,
-    /// Number of ticks that the thread has completed.
+    /// Number of ticks that the ticker thread has completed.
     beats: AtomicU64,
 }
 
@@ -90,7 +90,7 @@ struct TickedGroup {
     retry_at: Instant,
     /// Whether this node has stood for election since it last heard from a leader.
     stood: bool,
-    /// The shard's preferred leader and its readiness. Set while this node leads.
+    /// The shard's preferred leader, and whether it is ready to take over. Set only while this node is the leader.
     home: Option<(NodeId, PreferredLeader)>,
     unanswered: QuorumAckTracker,
 }
@@ -98,7 +98,7 @@ struct TickedGroup {
 /// Tracks how long a leader has gone without a response from a majority.
 #[derive(Default)]
 struct QuorumAckTracker {
-    /// The send time of the last request that a majority acknowledged.
+    /// The time at which this leader sent the latest request that a majority acknowledged.
     answered: Option<Instant>,
     /// When `answered` last changed. `beats` counts the heartbeats sent since then.
     since: Option<Instant>,
@@ -276,7 +276,8 @@ impl TickedGroup {
         others.get(turn % others.len().max(1)).copied()
     }
 
-    /// The shard's preferred leader, if leadership should move to it now: it was away, or has just become preferred.
+    /// The shard's preferred leader, if leadership should move to it now, because it is back after an absence or has
+    /// just become the preferred leader.
     fn preferred_leader_if_due(&mut self, now: Instant, clock: &ClusterClock) -> Option<NodeId> {
         let Some(home) = self.group.leading_term().and_then(|_| self.group.preferred_leader()) else {
             self.home = None;

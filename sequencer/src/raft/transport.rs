@@ -68,7 +68,8 @@ pub(crate) trait Transport: Send + Sync + 'static {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Replica {
     pub(crate) node: NodeId,
-    /// The replica's generation. The receiver of a Raft message refuses it if its replica has another generation.
+    /// The replica's generation, which rises each time its node joins the cluster. A node refuses a Raft message that
+    /// is addressed to a different generation than that of its own replica.
     pub(crate) generation: u32,
     pub(crate) shard: ShardId,
 }

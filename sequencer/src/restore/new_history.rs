@@ -57,7 +57,8 @@ pub fn begin(disk: &Arc<dyn Disk>, shards: &[ShardId], history: HistoryId, node:
     }
     let metadata = shards.iter().map(|shard| shard_metadata(disk, *shard)).collect::<Result<Vec<_>>>()?;
     let (incarnation, mismatches) = match metadata.iter().find(|own| own.history == Some(history)) {
-        // An interrupted call has repaired the inboxes. They cannot be compared again while incarnations differ.
+        // An earlier, interrupted call has already repaired the shards' inboxes of cross-shard messages. Do not repeat
+        // the repair: inboxes and outboxes cannot be compared while the shards have different incarnation numbers.
         Some(switched) => (switched.incarnation, Vec::new()),
         None => (metadata.iter().map(|own| own.incarnation).max().unwrap_or(0) + 1, repair_inboxes(disk, shards)?),
     };
@@ -65,7 +66,7 @@ pub fn begin(disk: &Arc<dyn Disk>, shards: &[ShardId], history: HistoryId, node:
     Ok(NewHistory { planted: shards.iter().map(switch).collect::<Result<_>>()?, mismatches })
 }
 
-/// Whether any of the shards already belongs to `history`.
+/// Whether any of the shards has already been switched to the data timeline with the id `history`.
 pub(super) fn has_begun(disk: &Arc<dyn Disk>, shards: &[ShardId], history: HistoryId) -> bool {
     shards.iter().filter_map(|shard| read_newest_shard_metadata(disk, *shard)).any(|own| own.history == Some(history))
 }

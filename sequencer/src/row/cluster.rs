@@ -16,7 +16,8 @@ use crate::codec::{Field, Fields, ListItem, Malformed, Sink, layout, layouts};
 /// The cluster map: the cluster's nodes, and the plan that says which replicas its shards should have.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterMap {
-    /// Counts the writes of the map, from 1. A shard's report that it has reached the plan is not a write.
+    /// The map's version, which starts at 1 and rises with each write. It does not change when a shard reports that its
+    /// membership matches the plan.
     pub(crate) version: u64,
     /// The number of data shards. Their ids start at 0.
     pub(crate) shards: u16,
@@ -38,7 +39,7 @@ pub struct NodeRecord {
     /// Whether the node has stated a new address since the cluster was founded. If not, each peer keeps using the
     /// address in its own `cluster.toml`.
     pub has_moved: bool,
-    /// The random key of the node's data directory.
+    /// The random key that identifies the node's data directory.
     pub key: u128,
     /// The generation of the node's replicas, which distinguishes them from earlier replicas with the same node id. It
     /// is 0 for a founding node, and rises with every join.
@@ -117,7 +118,7 @@ pub(crate) struct Plan {
     pub(crate) voters: Vec<ReplicaId>,
     /// The voting replicas of the meta shard, which stores the cluster map.
     pub(crate) meta_voters: Vec<ReplicaId>,
-    /// The shards whose leaders have not yet reported a membership that matches this plan.
+    /// The shards whose leaders have not yet reported that their Raft membership matches this plan.
     pub(crate) pending: Vec<ShardId>,
 }
 

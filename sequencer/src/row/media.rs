@@ -30,7 +30,7 @@ pub struct MediaRow {
     pub sending: Vec<(MessageName, TimeMs)>,
     /// The sent messages that refer to the file.
     pub messages: Vec<(ConversationId, SeqId)>,
-    /// The avatars that refer to the file. Stored from format level 3.
+    /// The avatars that refer to the file. Stored only at format level 3 and above.
     pub avatars: Vec<AvatarRef>,
 }
 
@@ -61,7 +61,7 @@ pub struct UploadsRow {
     pub open: Vec<(MediaId, TimeMs)>,
 }
 
-/// A day of log time.
+/// The length of a day in milliseconds, as measured by the timestamps in the shard's log.
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
 impl MediaRow {

@@ -15,9 +15,9 @@ pub struct PushToken {
     pub token: Token,
     /// When the device was registered, by the log timestamps of the shard that holds the user's account.
     pub since: TimeMs,
-    /// The session that registered the device, or 0 for none. Set only on the user's home shard.
+    /// The session that registered the device, or 0 for none. Set only on the shard that stores the user's account.
     pub session: u64,
-    /// A device id, stable per installation. Set only on the user's home shard.
+    /// A device id, stable per installation. Set only on the shard that stores the user's account.
     pub device: String,
 }
 

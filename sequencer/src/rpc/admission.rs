@@ -70,7 +70,8 @@ pub(crate) struct JoinCall {
     pub(crate) former_key: Option<u128>,
 }
 
-/// Decides on a request to join. For the key of a founder, it returns an admission of generation 0.
+/// Decides on a request to join the cluster. If the request carries the key of one of the cluster's initial nodes, the
+/// handler admits that node with generation 0.
 pub(crate) type JoinHandler = dyn Fn(JoinCall) -> BoxFuture<'static, Result<Admission, JoinError>> + Send + Sync;
 
 /// Asks the node at `address` to admit this node to its cluster. The cluster may be still forming or already running.

@@ -63,7 +63,8 @@ pub(super) struct LazyChannel {
     to: NodeId,
     address: String,
     channel: Channel,
-    /// The generation of the replica that calls on this handle are meant for.
+    /// The generation of the replica that calls on this handle are addressed to. A node's generation rises each time it
+    /// joins the cluster.
     generation: u32,
 }
 
@@ -251,7 +252,7 @@ impl LazyChannel {
         Ok(LazyChannel { us: us.clone(), to, address: address.to_string(), channel, generation: 0 })
     }
 
-    /// A handle to the same connection, whose calls only the replica `to` accepts.
+    /// Returns a handle that uses the same connection, but whose calls are accepted only by the replica `to`.
     pub(super) fn to_replica(&self, to: Replica) -> LazyChannel {
         LazyChannel { generation: to.generation, ..self.clone() }
     }

@@ -25,9 +25,10 @@ const NODE_KEY_HEADER: &str = "skein-node-key";
 const PEER_LIST_VERSION_HEADER: &str = "skein-peers-version";
 /// The header with which a node announces that it has a new address.
 const NEW_ADDRESS_HEADER: &str = "skein-address";
-/// The header with the generation of the replica that a Raft call is meant for. Absent for generation 0.
+/// The header with the generation (a number that rises each time a node joins) of the replica that a Raft call is
+/// addressed to. Absent for generation 0.
 const TARGET_GENERATION_HEADER: &str = "skein-generation";
-/// The phrase in the refusal of a removed node. Callers match on it, so it must not change.
+/// The phrase in the error with which peers refuse a removed node. Callers match on it, so it must not change.
 const REMOVED_PHRASE: &str = "was removed from this cluster";
 
 /// A cluster node's id, address and key.

@@ -41,7 +41,7 @@ impl Register {
         self.nodes.len() >= usize::from(self.wanted)
     }
 
-    /// The id of the node whose data directory has this key.
+    /// The id of the node whose data directory is identified by this random key.
     pub fn node(&self, key: u128) -> Option<NodeId> {
         self.nodes.iter().find(|one| one.key == key).map(|one| one.node)
     }

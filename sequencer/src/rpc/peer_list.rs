@@ -1,10 +1,10 @@
 //! The cluster's current nodes, as this node knows them.
 //!
-//! The cluster map is the source of the list, but nodes also pass it to each other (`status.rs`) and store it on disk.
-//! So a node can start and reach its peers while the meta shard has no quorum.
+//! The cluster map is the source of the list, but nodes also pass the list to each other (`status.rs`) and store it on
+//! disk. So a node can start and reach its peers while the meta shard has no quorum.
 //!
-//! Invariants: a list is only ever replaced by one with a higher version. A new list is used at once, even if it cannot
-//! be stored; storing it is then tried again.
+//! Invariants: a list is only ever replaced by one with a higher version. A new list is used at once, even if writing
+//! it to disk fails. The write is then retried.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::runtime;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PeerList {
-    /// The list with the higher version is newer. Version 0 is the list that the cluster was founded with.
+    /// The list's version; a higher version is newer. Version 0 is the cluster's initial list.
     pub version: u64,
     /// The cluster's nodes, ascending.
     pub nodes: Vec<ClusterNode>,
@@ -34,7 +34,7 @@ pub struct PeerList {
 }
 
 impl PeerList {
-    /// Creates a list in which no node has moved.
+    /// Creates a peer list in which no node has changed its address.
     pub fn new(version: u64, nodes: Vec<ClusterNode>, removed: Vec<NodeId>) -> PeerList {
         PeerList { version, nodes, removed, moved: Vec::new() }
     }
@@ -56,7 +56,7 @@ struct DirectoryState {
     list: watch::Sender<Arc<PeerList>>,
     /// Whether a peer has refused this node because it was removed.
     is_refused_as_removed: watch::Sender<bool>,
-    /// The peers that announce a new address in their calls.
+    /// The peers that have announced a new address in their RPC calls.
     announced: Mutex<BTreeMap<NodeId, ClusterNode>>,
     /// Counts the changes of `list` and `announced`.
     revision: AtomicU64,
@@ -105,7 +105,7 @@ impl PeerDirectory {
         }
         if self.current().version > self.0.stored_version.load(Ordering::Acquire) {
             let directory = self.clone();
-            // This fails only if the node is stopping.
+            // Ignore the error, which occurs only if the node is stopping.
             let _ = runtime::blocking(move || directory.store_current()).await;
         }
     }

@@ -1,8 +1,9 @@
-//! What a node checks with its peers: at startup, whether they accept it; then every second, their peer lists and
-//! whether they avoid leadership.
+//! The status checks between a node and its peers. At startup, the node checks that its peers accept it. After that, it
+//! checks their peer lists every second, and whether they avoid leadership.
 //!
-//! Invariant: both sides of an exchange end up with the newer of their two peer lists. So a node that was away learns of
-//! new nodes from any node that it still knows, or from the new nodes themselves, without the meta shard.
+//! Invariant: both sides of an exchange end up with the newer of their two peer lists. So a node that was offline
+//! learns of new nodes from any node that it still knows, or from the new nodes themselves, without needing the meta
+//! shard.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use super::{HELLO_PATH, STATUS_PATH};
 use crate::rpc::codec::peers::{decode_node_status, encode_peer_list};
 use crate::{Error, Result};
 
-/// Interval between two exchanges with the peers. A change of the peer list starts one at once.
+/// Interval between status exchanges with the peers. A change to the peer list triggers an exchange at once.
 const EXCHANGE_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for one exchange, so that a silent peer delays the exchanges with the others only briefly.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(1);

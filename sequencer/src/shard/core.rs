@@ -321,7 +321,8 @@ impl ShardCore {
             state.release_published(generation);
             records.publish(sealed.clone(), generation)
         };
-        // This may free millions of rows, so do it after releasing the state lock, which is needed to apply entries.
+        // Dropping this may free millions of rows, so do it after releasing the state lock, which is needed to apply
+        // entries.
         drop(gone);
         self.sealing.notify_segment_published(generation, &sealed);
     }

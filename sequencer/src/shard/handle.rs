@@ -244,8 +244,8 @@ impl Shard {
         }
     }
 
-    /// Commits a probe (a no-op command) and returns its latency. Fails if the shard would refuse messages because it
-    /// has lost entries, or has too much data that is not yet in segment files.
+    /// Commits a probe (a no-op command) and returns its latency. Fails if the shard would refuse messages, either
+    /// because it has lost entries or because too much of its data is not yet in segment files.
     pub async fn probe(&self) -> Result<Duration> {
         if self.core.unsealed_bytes() > self.proposer.unsealed_bytes_max() {
             return Err(Error::Refused { shard: self.id(), why: ProposalError::NoSpace });

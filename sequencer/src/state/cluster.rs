@@ -13,7 +13,7 @@ use crate::state::ShardState;
 use crate::{Outcome, Refusal};
 
 impl ShardState {
-    /// The cluster map. `None` in a data shard, and in a meta shard that is being founded.
+    /// The cluster map. `None` in a data shard, and in a meta shard that is still being initialized.
     pub fn cluster_map(&self) -> Option<&Arc<ClusterMap>> {
         self.cluster_map.as_ref()
     }

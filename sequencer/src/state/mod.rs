@@ -136,7 +136,7 @@ pub struct ShardState {
 }
 
 impl ShardState {
-    /// The state before the first entry, with no sealed rows.
+    /// Creates the state before the first log entry, with no rows in segment files.
     pub fn new(shard: ShardId) -> ShardState {
         ShardState::above(shard, Arc::new(NothingSealed))
     }

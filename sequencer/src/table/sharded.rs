@@ -111,7 +111,7 @@ impl<K: Eq, V> Sharded<K, V> {
         self.parts[part].entry(hash, |(k, _)| k == key, |(k, _)| hasher(k))
     }
 
-    /// Sets the row of a key; returns the one that was there.
+    /// Sets the row for a key, and returns the previous row, if any.
     pub fn insert(&mut self, hash: u64, key: K, value: V, hasher: impl Fn(&K) -> u64) -> Option<V> {
         match self.entry(hash, &key, hasher) {
             Entry::Occupied(mut taken) => Some(std::mem::replace(&mut taken.get_mut().1, value)),

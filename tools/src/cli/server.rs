@@ -100,7 +100,7 @@ pub fn run(mut args: Args) -> Outcome {
     Ok(())
 }
 
-/// Disables transparent huge pages, because the first touch of each stalls a worker for up to 5 ms.
+/// Disables transparent huge pages, because the first access to each such page stalls a worker thread for up to 5 ms.
 fn disable_huge_pages() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {

@@ -1,4 +1,4 @@
-//! Refuses the commands that work only on Linux before they start any process.
+//! On other systems, refuses the commands that work only on Linux, before they start any process.
 
 use crate::common::exit::{Failure, Outcome};
 

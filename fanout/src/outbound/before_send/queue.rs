@@ -84,7 +84,7 @@ impl HookQueue {
             let Some(verdicts) = verdicts.filter(|verdicts| verdicts.len() == questions.len()) else { continue };
             let mut verdicts = verdicts.into_iter();
             for (messages, answer) in answers {
-                // The caller may have timed out.
+                // Ignore a failure to send the verdicts: the caller may have timed out.
                 let _ = answer.send(verdicts.by_ref().take(messages).collect());
             }
         }

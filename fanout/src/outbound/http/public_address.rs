@@ -45,7 +45,8 @@ fn is_public(address: IpAddr) -> bool {
 fn is_public_v4(address: Ipv4Addr) -> bool {
     let is_near = address.is_private() || address.is_loopback() || address.is_link_local();
     let [first, second, third, _] = address.octets();
-    // "This network", carrier-grade NAT, protocol assignments, benchmarking, and multicast and reserved ranges.
+    // The special-purpose ranges: "this network", carrier-grade NAT, protocol assignments, benchmarking, multicast and
+    // reserved addresses.
     let is_special = matches!(
         (first, second, third),
         (0, _, _) | (100, 64..=127, _) | (192, 0, 0) | (192, 88, 99) | (198, 18..=19, _) | (224..=255, _, _)

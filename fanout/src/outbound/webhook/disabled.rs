@@ -40,7 +40,8 @@ impl DisabledFlag {
         Ok(self.sequencer.tell(&self.key, Some(&self.settings)).await?)
     }
 
-    /// Enables the webhook by clearing its "disabled" flag, even if the flag was set for earlier settings.
+    /// Enables the webhook by clearing its "disabled" flag, even if the flag was set before the webhook's settings last
+    /// changed.
     pub async fn clear(&self) -> Result<(), RequestError> {
         Ok(self.sequencer.tell(&self.key, None).await?)
     }

@@ -68,7 +68,7 @@ impl Accounts {
         self.core.find_with_retry_after_catch_up(shard, |state| owner_of_name_key(state, claim)).await
     }
 
-    /// Creates an account under the name from the issuer, or a variant of it if that is taken.
+    /// Creates an account with the name that the token issuer supplied, or with a variant of that name if it is taken.
     async fn create_for_identity(&self, identity: &Identity, claim: &str) -> Result<UserId, RequestError> {
         if !identity.may_be_new {
             return Err(RequestError::new(
@@ -81,7 +81,7 @@ impl Accounts {
             Err(fault) if fault.code == Code::NameTaken => {}
             made => return made,
         }
-        // The same user may have just taken the name from another device.
+        // The same user may have just claimed this account name by signing in on another device.
         match self
             .name_shard(claim)
             .wait_for(CROSS_SHARD_EFFECTS_TIMEOUT / 5, |state| owner_of_name_key(state, claim))

@@ -96,7 +96,8 @@ impl Removals {
 async fn sweep(core: &Arc<Core>, default: Retention, force: bool, until: Instant) -> Vec<Result<Swept, RequestError>> {
     let mut swept = Vec::new();
     let facts = core.sequencer.facts();
-    // Normally a shard is swept by its leader. A forced sweep covers all shards on the node that was asked.
+    // Normally the retention job for a shard runs on the shard's leader. A forced run covers all shards on the node
+    // that received the request.
     for shard in core.sequencer.shards().iter().filter(|shard| force || shard.leads()) {
         let webhook_age_ms = core.limits.webhook_age_seconds.saturating_mul(1000);
         let sweep = ShardSweep { core, shard, default, force, until, webhook_age_ms, facts: &facts };

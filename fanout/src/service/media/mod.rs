@@ -58,7 +58,7 @@ pub struct MediaPolicy {
 /// The media service.
 pub struct Media {
     core: Arc<Core>,
-    /// Unset if media is disabled.
+    /// The media storage policy. Unset if media is disabled.
     policy: OnceLock<MediaPolicy>,
     sweeps: sweep::SweepPositions,
 }

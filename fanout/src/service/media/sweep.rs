@@ -151,7 +151,7 @@ impl Media {
         Ok(())
     }
 
-    /// The messages that no longer refer to the media.
+    /// Returns the messages that are recorded as referring to the media file, but no longer do.
     async fn find_stale_references(
         &self,
         media: MediaId,

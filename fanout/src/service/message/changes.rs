@@ -29,7 +29,7 @@ pub struct VersionsPage {
 /// A page of the users who reacted to a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReactorsPage {
-    /// Each user once, with all their reactions.
+    /// Each user who reacted, listed once with all their reactions.
     pub reactors: Vec<(UserId, Vec<String>)>,
     /// The next page's cursor, or `None` if this is the last page.
     pub next_after: Option<UserId>,

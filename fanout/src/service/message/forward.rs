@@ -41,7 +41,8 @@ impl Messages {
         };
         match sent {
             Ok(stored) => Ok(stored.seq),
-            // This may be a retry, and the source messages may have changed since the first attempt.
+            // Check whether this is a retry of a forward that already succeeded. A retry can fail if the source
+            // messages have changed since the first attempt.
             Err(fault) => self.original_seq_id_if_retry(name, RecordKind::MERGED, fault).await,
         }
     }

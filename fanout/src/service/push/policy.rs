@@ -24,7 +24,7 @@ pub(super) struct Member {
     pub in_large_group: bool,
 }
 
-/// A user's state when a notification is due.
+/// A user's state at the time a push notification to them is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct UserState {
     /// The seq_id of the newest message to notify about.

@@ -10,7 +10,7 @@ use super::fields::describe_single_value;
 use super::{BASE64_SUFFIX, Form, IDEMPOTENCY_KEY_FIELDS, NotABody};
 use crate::convert;
 
-/// A larger number that is written with a decimal point may have been rounded when it was parsed.
+/// The bound for numbers written with a decimal point. A larger number may have been rounded when it was parsed.
 const EXACT_DOUBLE_BOUND: f64 = 1e15;
 
 type IdGenerator<'a> = &'a dyn Fn() -> u128;

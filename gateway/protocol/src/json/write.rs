@@ -116,7 +116,7 @@ impl MessageLayout {
                 Field::Bytes { number, start, end } => (number, RawValue::Bytes(&message[start..end])),
                 Field::Unused => continue,
             };
-            // A newer server may send unknown fields.
+            // Skip unknown fields, which a newer server may send.
             let Ok(index) = self.fields.binary_search_by_key(&number, |field| field.number) else { continue };
             match (value, &self.fields[index].value_type) {
                 (RawValue::Bytes(packed), value_type) if value_type.is_number() => {

@@ -1,4 +1,4 @@
-//! The gateways that one process knows of.
+//! The directory of the gateways that one process knows of. Each gateway is described by a listing.
 //!
 //! Invariants:
 //!
@@ -45,7 +45,7 @@ struct Entry {
 /// How this process received a gateway's listing (its report of its addresses, health and load).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// The gateway itself sent it.
+    /// The listing came directly from the gateway that it describes.
     FirstHand,
     /// The gateway's listing was forwarded by a core node, not received from the gateway itself.
     Relayed,
@@ -115,7 +115,8 @@ impl GatewayDirectory {
 
     fn offered_listings(&self, requested_host: Option<&str>, now: Instant) -> Vec<Arc<Listing>> {
         let own = self.own.get().and_then(|listing| listing(requested_host)).map(Arc::new);
-        // A core node returns a gateway's own listing to it. That copy may be outdated.
+        // Skip this gateway's own entry among the relayed listings. A core node sends each gateway's listing back to
+        // it, and that copy may be outdated.
         let own_id = own.as_ref().map(|own| own.id);
         let others = self.others.lock();
         let current = others.values().filter(|entry| entry.expires > now && Some(entry.listing.id) != own_id);

@@ -16,8 +16,9 @@ const TARGET_LOAD_FACTOR: f64 = 1.25;
 /// Random choice alone makes gateways' loads differ by about the square root of the mean load. The target load is
 /// raised by that square root times this factor, so that the ranking does not amplify such differences.
 const NOISE_MARGIN_FACTOR: f64 = 10.0;
-/// The target load is also raised by the mean growth in this many seconds. While many clients connect at once, reports
-/// differ mostly by their age, and this makes the ranking share the clients almost evenly.
+/// The target load per gateway is also raised by the amount that the mean load grows in this many seconds. While many
+/// clients connect at once, the gateways' load reports differ mostly because some are older than others. Raising the
+/// target makes the ranking spread those clients almost evenly.
 const GROWTH_HORIZON_SECONDS: f64 = 30.0;
 /// A gateway is never crowded if its load exceeds the lowest load by less than this.
 const CROWDED_MARGIN_CONNECTIONS: f64 = 200.0;

@@ -102,7 +102,7 @@ fn deviations_from_mean(snapshot: &Snapshot) -> Vec<f64> {
     running.iter().map(|connections| connections / mean - 1.0).collect()
 }
 
-/// For each second, each running gateway's relative deviation from the mean load.
+/// For each second of the simulation, the relative deviation of each running gateway's load from the mean load.
 struct Outcome(Vec<Vec<f64>>);
 
 impl Outcome {

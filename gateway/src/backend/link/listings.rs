@@ -15,11 +15,12 @@ use super::{LISTINGS_METHOD_PATH, proto};
 use crate::backend::ipconf::{GatewayDirectory, Source};
 
 impl CoreLink {
-    /// Exchanges listings with the core node. A node of an older release refuses the call as unimplemented.
+    /// Exchanges gateway listings (the entries of the gateway directory) with the core node. A node of an older release
+    /// refuses the call as unimplemented.
     pub(crate) async fn exchange_listings(&self, directory: &GatewayDirectory) -> Result<(), Status> {
         let mut grpc = ready_grpc_client(self.channel()).await?;
         let Some(own) = directory.own_listing() else { return Ok(()) };
-        // Counting ages from the start of the call keeps a delayed reply from prolonging a listing.
+        // Measure the listings' ages from the start of the call, so that a delayed reply cannot extend their lifetime.
         let (began, path) = (Instant::now(), PathAndQuery::from_static(LISTINGS_METHOD_PATH));
         let reply = grpc.unary(Request::new(own), path, ProstCodec::<_, proto::Listings>::default()).await?;
         directory.record(reply.into_inner().listings, Source::Relayed, began);

@@ -103,7 +103,7 @@ impl LiveQueue {
         self.speaks.load(Ordering::SeqCst)
     }
 
-    /// Tells the gateway to move to another core, and which cores there are now.
+    /// Tells the gateway to switch to another core node, and sends it the current list of core nodes.
     pub(super) fn ask_to_switch_core(&self, cores: Vec<proto::CoreAddress>) {
         if !cores.is_empty() {
             self.push(news::What::Cores(proto::Cores { cores }));

@@ -158,7 +158,7 @@ impl RequestHandler {
             let asker = authorized_caller(&core, operation, &ask);
             return run_operation(core, operation, asker, ask);
         }
-        // Verifying a token's signature takes longer than anything else here.
+        // Verify the token in a separate task, because checking its signature takes longer than anything else here.
         let checking = self.checking.clone();
         let answered = tokio::spawn(async move {
             let asker = checking.run(|| authorized_caller(&core, operation, &ask)).await;

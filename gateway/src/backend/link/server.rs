@@ -113,7 +113,8 @@ impl LinkServer {
         self.served.links.lock().values().for_each(|followed| followed.ask_to_switch_core(cores.clone()));
     }
 
-    /// Sends all gateways to other cores and turns new ones away, or accepts gateways again.
+    /// If `is_drained` is true, tells all gateways to switch to other core nodes and refuses new gateways. Otherwise
+    /// accepts gateways again.
     pub(crate) fn set_drained(&self, is_drained: bool) {
         let was_drained = self.served.is_drained.swap(is_drained, Ordering::SeqCst);
         if is_drained && !was_drained {

@@ -5,7 +5,8 @@
 //! - Every request except a send reaches its handler through `handlers::answer`, whatever its transport, and is
 //!   recorded there.
 //! - An action that has begun is recorded once, even if its request is cancelled.
-//! - The process's log gets the entry first. It is the only record of an entry that cannot be replicated.
+//! - Each entry is written to the process's log first. If the entry then cannot be replicated, that log is its only
+//!   record.
 
 use std::time::{Duration, Instant};
 
@@ -25,9 +26,10 @@ use crate::backend::Caller;
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto};
 
-/// The interval at which an operation that one task requests thousands of times is recorded.
+/// An operation that a single task requests thousands of times is recorded in the audit log only once per this
+/// interval.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(600);
-/// The actor's name for the admin key and the tokens that it signs.
+/// The name under which the audit log records actions by the admin key and by the tokens that it signs.
 const ADMIN_ACTOR: &str = "admin";
 
 /// When each sampled operation was last recorded.
@@ -128,7 +130,7 @@ fn actor_name(core: &LocalCore, caller: Caller) -> String {
     if caller.role == Role::Admin {
         return ADMIN_ACTOR.into();
     }
-    // The key is not found if it was revoked since the request arrived.
+    // The lookup finds no key if the service key was revoked after the request arrived.
     let key = core.sequencer().facts().service_keys().find(|key| service_key_id(key) == caller.session);
     format!("key:{}", key.as_ref().map_or("(unknown)", |key| key.name.as_str()))
 }

@@ -7,7 +7,7 @@ use crate::backend::GatewayHandle;
 use crate::backend::ipconf::{EXCHANGE_TIMEOUT, GatewayDirectory, REFRESH_INTERVAL};
 
 impl<G: GatewayHandle> RemoteCore<G> {
-    /// Exchanges listings at regular intervals, for as long as `cores` exists.
+    /// Exchanges gateway listings with the core nodes at regular intervals, for as long as `cores` exists.
     pub(crate) async fn keep_exchanging_listings(cores: Weak<Self>, directory: Arc<GatewayDirectory>) {
         while let Some(cores) = cores.upgrade() {
             let next = tokio::time::Instant::now() + REFRESH_INTERVAL;

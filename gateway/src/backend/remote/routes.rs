@@ -59,7 +59,7 @@ struct State {
 struct Route<L> {
     taken: Weak<L>,
     in_flight: usize,
-    /// Since when a better route has been available.
+    /// The time since which a better route has been available.
     better_since: Option<Instant>,
 }
 

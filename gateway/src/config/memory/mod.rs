@@ -144,8 +144,9 @@ impl MemoryPlan {
         };
         let mut budget = MemoryBudget::new(self.shared_bytes());
         budget.resident_bytes_max = self.budget / 4 * 3;
-        // The last tenth is for requests in flight and for sealing, which go on after refusals have started. If the
-        // explicit sizes alone exceed the budget, refusing messages could not keep the process within it.
+        // Leave the last tenth of the budget for requests in flight and for writing segments, which both continue after
+        // the node starts refusing messages. Set no such threshold if the explicitly configured sizes alone exceed the
+        // budget, because refusing messages could not then keep the process within it.
         if self.explicit_bytes() <= self.budget {
             budget.resident_bytes_critical = self.budget / 10 * 9;
         }

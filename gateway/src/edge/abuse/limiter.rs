@@ -79,7 +79,7 @@ impl Limiter {
         self.may_log(&self.address(ip, now), now)
     }
 
-    /// Whether a line about this address may be logged now.
+    /// Whether a log line about this IP address may be written now.
     pub(super) fn may_log(&self, address: &AddressState, now: Instant) -> bool {
         let mut usage = address.usage.lock();
         let is_due = usage.logged.is_none_or(|at| now >= at + LOG_INTERVAL) && self.log_lines.check().is_ok();

@@ -28,8 +28,8 @@ const OVERLOAD_SAMPLE_MESSAGES_MIN: usize = 64;
 /// How long load shedding continues after overload was last detected, if the load persists. Shedding itself makes sends
 /// fast again, so it must not stop as soon as latency recovers.
 const SHEDDING_DURATION: Duration = Duration::from_secs(5);
-/// During load shedding, a finished read keeps its concurrency permit for its own duration multiplied by this factor.
-/// That leaves 80 % of the time for sends.
+/// During load shedding, a finished read keeps its concurrency permit for a further period: the read's duration times
+/// this factor. That leaves 80 % of the time for sends.
 const READ_COOLDOWN_FACTOR: u32 = 4;
 const READ_COOLDOWN_MAX: Duration = Duration::from_millis(200);
 /// How long a read request waits for a permit during overload before it is refused.

@@ -429,8 +429,8 @@ impl InFlight {
         self.connection.reply(operation, request_id, write);
     }
 
-    /// Refuses and completes the request. As in `reply`, the error is queued before the request stops counting as in
-    /// flight.
+    /// Sends an error response and completes the request. As in `reply`, the error is queued before the request stops
+    /// counting as in flight.
     pub fn refuse(self, operation: u16, request_id: u32, fault: &RequestError) {
         self.connection.refuse(operation, request_id, fault);
     }

@@ -58,7 +58,7 @@ fn parse_range(header: &str, len: u64) -> Option<Range<u64>> {
     }
 }
 
-/// Parses decimal digits. A number that overflows is beyond the end of any file.
+/// Parses a byte offset from decimal digits. A number that overflows is treated as being beyond the end of any file.
 fn parse_byte_offset(digits: &str) -> Option<u64> {
     let is_number = !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit());
     is_number.then(|| digits.parse().unwrap_or(u64::MAX))

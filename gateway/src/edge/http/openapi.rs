@@ -115,7 +115,8 @@ fn act_as_parameter() -> Json {
 fn error_codes_by_status(operation: Operation) -> BTreeMap<u16, Vec<&'static str>> {
     let mut statuses = BTreeMap::<_, Vec<_>>::new();
     let act_as_codes: &[Code] = if operation.about().who == Who::User { &ACT_AS_ERROR_CODES } else { &[] };
-    // Any request with a bearer token is refused if that is a service key, and its address has sent too many wrong ones.
+    // Any request with a bearer token can be rate limited: this happens if the token is a service key and the client's
+    // address has sent too many wrong keys.
     let has_bearer = operation.about().who != Who::Anybody;
     let refuses = |code: &&Code| {
         (has_bearer && **code == Code::RateLimited)

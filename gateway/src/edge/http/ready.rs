@@ -56,7 +56,8 @@ pub(crate) struct Readiness {
     phase: AtomicU8,
     last: Mutex<ProbeState>,
     waits: parking_lot::Mutex<WaitReasonFn>,
-    /// The result of the last probe. It is outside `last`, which is locked for the duration of a probe.
+    /// Whether the last readiness probe passed. It is stored separately from `last`, because `last` stays locked while
+    /// a probe runs.
     last_probe_passed: parking_lot::Mutex<Option<bool>>,
 }
 

@@ -17,7 +17,7 @@ use super::conditional::{Selection, evaluate_request};
 use crate::config::{Config, RoleName, WebFile};
 use crate::media;
 
-/// The files that have further paths, with those paths.
+/// The files that are also served at an additional URL path, as (file name, path) pairs.
 const INDEX_PATHS: [(&str, &str); 3] =
     [("index.html", "/"), ("admin/index.html", "/admin"), ("admin/index.html", "/admin/")];
 /// The prefix of the names of the admin page's files.
@@ -91,8 +91,8 @@ impl ServedFile {
     }
 }
 
-/// Builds the web client's policy. The client fetches media with scripts and displays it from `blob:` URLs, so only
-/// `connect-src` names the media store.
+/// Builds the web client's Content-Security-Policy. The client fetches media with scripts and displays it from `blob:`
+/// URLs, so only `connect-src` names the media store.
 fn content_security_policy(media_origin: Option<&str>) -> String {
     let media_source = media_origin.map(|origin| format!(" {origin}")).unwrap_or_default();
     format!(

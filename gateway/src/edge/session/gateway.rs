@@ -35,8 +35,8 @@ const RECONNECT_WITHIN_MS: u64 = 2000;
 /// them.
 const CONCURRENT_CATCH_UPS_MAX: usize = 16;
 /// Maximum number of clients that may wait for a slow core node to check their tokens. HTTP requests wait longer than
-/// other clients when no core node responds. This limit is twice the HTTP request limit, so that they can never take
-/// all the places.
+/// other clients when no core node responds. This limit is twice the HTTP request limit, so that HTTP requests alone
+/// can never use it up.
 const TOKEN_CHECKS_MAX: usize = 2 * HTTP_REQUESTS_MAX;
 /// Maximum delay before a client is sent the latest seq_id of a conversation whose messages it does not receive in
 /// full.

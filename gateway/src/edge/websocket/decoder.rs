@@ -19,7 +19,7 @@ const HEADER_BYTES_MAX: usize = 14;
 /// The longest payload of a ping, pong or close frame.
 pub(super) const CONTROL_BYTES_MAX: usize = 125;
 
-/// Something that the client sent.
+/// A decoded item of the client's WebSocket input.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Event {
     /// Part of a message. Its bytes are at this range of the input, unmasked.
@@ -50,7 +50,8 @@ pub(super) struct Decoder {
     header_bytes: usize,
     /// The frame whose payload is arriving.
     payload: Option<Payload>,
-    /// The bytes so far of a fragmented WebSocket message, until its last fragment begins.
+    /// The number of bytes received so far of a fragmented WebSocket message. Tracked until the message's last fragment
+    /// begins.
     fragmented_bytes: Option<u64>,
     /// The payload so far of a control frame.
     control: Vec<u8>,

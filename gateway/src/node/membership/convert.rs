@@ -1,8 +1,8 @@
 //! Turns a standalone node into the only node of a cluster, which other nodes can then join.
 //!
 //! Invariants: the log and the history id do not change, so no device has to sync again. `cluster.toml` is written
-//! before the key in `node.toml`, and a node with only one of the two does not start. An interrupted conversion can be
-//! repeated.
+//! first, and then the node's key is added to `node.toml`. A node that has only one of the two does not start. An
+//! interrupted conversion can be repeated.
 
 use sequencer::{ClusterNode, Level};
 
@@ -20,7 +20,8 @@ pub fn convert_to_cluster(config: &Config, now: &str) -> Result<ClusterFile, Sta
     check(config)?;
     let (dir, address) = (&config.data_dir, own_address(config)?);
     let not_a_node = || DataDirError::NotANodes { path: dir.clone() };
-    // Look before locking, because locking would create a mistyped directory.
+    // Check that this is a node's directory before locking it, because locking would create the directory if its path
+    // were mistyped.
     known_identity(dir)?.ok_or_else(not_a_node)?;
     let lock = DataDir::lock(dir, &owner_of_this_process(config.listen, now))?;
     let identity = lock.known_identity()?.ok_or_else(not_a_node)?;
@@ -36,7 +37,8 @@ pub fn convert_to_cluster(config: &Config, now: &str) -> Result<ClusterFile, Sta
     Ok(file)
 }
 
-/// Returns the cluster file that an earlier conversion wrote. Refuses any other cluster node.
+/// Returns the cluster file that an earlier conversion of this standalone node wrote. Fails if the node became part of
+/// a cluster in any other way.
 fn earlier_conversion(config: &Config, identity: &Identity) -> Result<ClusterFile, StartError> {
     let file = ClusterFile::read(&config.data_dir)?;
     file.filter(|file| file.nodes.len() == 1 && file.peering(identity).is_ok()).ok_or_else(|| {

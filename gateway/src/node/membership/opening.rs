@@ -1,4 +1,4 @@
-//! Opens the shards of a cluster node, and gets new replicas from its peers if its own are lost.
+//! Opens the shards of a cluster node. If the node's replicas are lost, it obtains new ones from its peers.
 
 use std::sync::Arc;
 
@@ -121,7 +121,8 @@ impl PreparedNode {
         Ok(options)
     }
 
-    /// Makes the log and `/readyz` say what the shards wait for, and how much a joining node has copied.
+    /// Reports startup progress in the log and in `/readyz`: what the shards are waiting for, and how much data a
+    /// joining node has copied.
     fn report_progress(&self, member: &Member, startup: Startup, written: Arc<Written>) {
         let (node, readiness) = (self.identity.node.0, &self.http_server.readiness);
         if member.joined.is_none() {

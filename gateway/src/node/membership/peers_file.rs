@@ -1,8 +1,8 @@
-//! `peers.toml`: the newest list of the cluster's nodes that this node has seen. With it, a node finds its peers after
-//! a restart, although the nodes in `cluster.toml` may all be gone.
+//! `peers.toml`: the newest list of the cluster's nodes that this node has seen. It lets a node find its peers after a
+//! restart, even if all the nodes listed in `cluster.toml` have left the cluster.
 //!
-//! Invariants: the file exists only from format level 5 on. A file of another cluster is ignored; one is left behind
-//! when a directory is made the first node of a new cluster.
+//! Invariants: the file exists only from format level 5 on. A file that belongs to another cluster is ignored. Such a
+//! file is left behind when a data directory is reused for the first node of a new cluster.
 
 use std::path::Path;
 

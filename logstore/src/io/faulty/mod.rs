@@ -346,7 +346,8 @@ impl DataFile for FaultyFile {
                 Ok(state.sync_time)
             }
             Err(error) => {
-                // As on Linux, data that failed to be written is now marked clean, and the next sync will succeed.
+                // As on Linux, data whose write failed is now marked clean, so the next sync will succeed without
+                // writing it.
                 file.unsynced.clear();
                 Err(error)
             }

@@ -110,7 +110,7 @@ limits! {
     signal_bytes: 4096, "bytes", "too_long";
     /// Maximum size of one uploaded file.
     media_bytes: 104857600, "bytes", "too_long";
-    /// Uploads per user that have not expired and that no message refers to.
+    /// Maximum number of a user's unexpired uploads that no message refers to.
     media_uploads: 32, "uploads", "limit_reached";
     /// Maximum number of bytes that one user may upload in a day.
     media_day_bytes: 2147483648, "bytes", "limit_reached";

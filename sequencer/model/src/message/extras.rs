@@ -45,7 +45,7 @@ struct ExtrasMediaField {
     media: Vec<u64>,
 }
 
-/// `Quote` of the client protocol: a message as shown in a reply to it.
+/// A quoted message, as shown in a reply to it. It matches `Quote` in the client protocol.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Quote {
     /// The quoted message's seq_id in the same conversation.

@@ -27,7 +27,7 @@ use crate::{Error, Result};
 
 /// Maximum time before the replica responds to a catch-up message. Slower work continues in the background.
 const RESPONSE_DEADLINE: Duration = Duration::from_millis(200);
-/// Pause after a failure, such as a segment that fails verification, before anything is requested again.
+/// Pause after a failure, such as a segment that fails verification, before the replica requests any more data.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(5);
 
 /// Interval at which an idle receiver checks whether it holds files that are no longer needed.
@@ -74,8 +74,8 @@ struct SegmentReceiver {
     arriving: Option<Arriving>,
     /// Segments that are complete and verified but do not have their final names yet.
     arrived: Vec<SegmentInfo>,
-    /// Set while the disk may hold files that were received before a restart. Lists the segments for which such a file
-    /// was tried already, so that a corrupt one is not tried twice.
+    /// Set while the disk may still hold segment files that were received before a restart. Lists the segments whose
+    /// leftover file has already been tried, so that a corrupt file is not tried twice.
     resumed: Option<Vec<SegmentInfo>>,
     rests: Option<Instant>,
 }
@@ -90,7 +90,8 @@ impl SegmentReceiver {
                 false => Some(arrives.recv().await),
             };
             match next {
-                // The caller may have timed out. The leader then asks again.
+                // Ignore a failure to send the response: the caller may have timed out, in which case the leader asks
+                // again.
                 Some(Some((sent, answer))) => _ = answer.send(self.handle_request(sent).await),
                 Some(None) => return,
                 // The replica is applying log entries again, so another leader still had the entries that it lacked.

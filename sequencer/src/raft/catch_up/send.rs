@@ -21,7 +21,7 @@ const CHUNK_BYTES: usize = 512 << 10;
 /// The number of times in a row that one segment is sent from its beginning before its file is suspected of being
 /// corrupt.
 const SEGMENT_ATTEMPTS_MAX: u32 = 3;
-/// Delay before a busy replica is asked again.
+/// Delay before the leader repeats a catch-up request to a replica that answered that it is busy.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Timeout for one response from the replica, including time queued behind the transfers of the node's other shards. A
 /// replica responds quickly even when it is busy.

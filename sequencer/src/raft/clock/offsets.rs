@@ -80,7 +80,7 @@ impl PeerClocks {
             at: answered,
         };
         let answers = self.answers.entry(peer).or_default();
-        // Samples that contradict the new one were taken before the clock was stepped.
+        // Discard samples that contradict the new sample, because they were taken before the clock jumped.
         answers.retain(|older| older.agrees_with(&answer));
         if answers.len() == SAMPLES_MAX {
             answers.pop_front();

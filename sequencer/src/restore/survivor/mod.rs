@@ -1,15 +1,16 @@
-//! Recovery from a lost majority: turns the replicas of one surviving node into the shards of a new history.
+//! Recovery from a lost majority: turns the replicas of one surviving node into the shards of a new history (data
+//! timeline).
 //!
 //! ```text
-//! each shard's whole log applied and sealed --> erasures that a shard lacks repeated --> new history
+//! apply each shard's whole log, write it to segments --> repeat erasures that a shard lacks --> start new history
 //! ```
 //!
 //! Invariants:
 //!
-//! - Every readable entry is applied, also those that the node does not know to be committed: a lost node may have
-//!   acknowledged them to a client.
-//! - The shards' logs may end at different moments. An erasure that any shard records is carried out on all of them.
-//! - The journal is only read. It is not needed any more once [`recover`] has returned.
+//! - Every readable entry is applied, even if the node does not know it to be committed, because a lost node may have
+//!   acknowledged it to a client.
+//! - The shards' logs may end at different times. An erasure that any shard records is carried out on all of them.
+//! - The journal is only read. It is no longer needed once [`recover`] has returned.
 //! - An interrupted [`recover`] can be repeated with the same arguments.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -53,7 +53,7 @@ pub(crate) trait StateRow: Sized {
         false
     }
 
-    /// Writes the import progress.
+    /// Writes the progress of the row's import. The default implementation writes nothing.
     fn put_import(&self, _out: &mut BytesMut) {}
 
     /// Reads what `put_import` writes.

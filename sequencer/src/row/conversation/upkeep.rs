@@ -36,7 +36,7 @@ pub struct Upkeep {
     /// before that rename still see this name.
     pub first_name: Option<String>,
     /// The former members who left while an invitation that they had sent was pending, in ascending order. They are not
-    /// notified of its outcome. Stored from format level 3.
+    /// notified of its outcome. Stored only at format level 3 and above.
     pub former_inviters: Vec<UserId>,
 }
 

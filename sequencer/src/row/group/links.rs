@@ -29,7 +29,7 @@ impl GroupSettings {
     /// Maximum links per group, not counting expired ones.
     pub const LINKS_MAX: usize = 32;
 
-    /// The link with this id, if it has not expired.
+    /// The group's invite link with this id, if it has not expired.
     pub fn link(&self, id: LinkId, now: TimeMs) -> Option<&JoinLink> {
         let place = self.links.binary_search_by_key(&id, |link| link.id).ok()?;
         self.links.get(place).filter(|link| now < link.until)

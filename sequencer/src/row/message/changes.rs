@@ -67,7 +67,7 @@ impl ChangesRow {
     /// The number of consecutive messages that one row covers.
     pub const MESSAGES: u64 = 32;
 
-    /// The page number of the row that covers a message.
+    /// The page number of the state row that stores a message's edits and reactions.
     pub fn page_of(seq: SeqId) -> u64 {
         seq.0 / Self::MESSAGES
     }

@@ -15,7 +15,7 @@ pub struct Trimmed {
     pub ever: u64,
 }
 
-/// A day of log time.
+/// The length of a day in milliseconds, as measured by the timestamps in the shard's log.
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
 impl Trimmed {

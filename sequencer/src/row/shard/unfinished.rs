@@ -58,8 +58,8 @@ impl Unfinished {
         has_room.then_some(()).ok_or(Refusal::LimitReached)
     }
 
-    /// Lists an operation on the conversation `of`, started by the log entry `at`. The caller must have checked that
-    /// the list has room.
+    /// Adds to the list of unfinished operations an operation on the conversation `of`, started by the log entry `at`.
+    /// The caller must have checked that the list has room.
     pub(crate) fn begin(&mut self, of: ConversationId, at: LogIndex) {
         let (place, begun) = (self.position_of_conversation(of), Begun { of, at });
         let list = Arc::make_mut(&mut self.0);

@@ -62,7 +62,7 @@ pub(crate) enum ElectionRequest {
 pub(crate) struct Heartbeat {
     pub(crate) number: u64,
     pub(crate) shard: ShardId,
-    /// The generation of the target replica.
+    /// The generation of the target replica, which rises each time its node joins the cluster.
     pub(crate) generation: u32,
     /// An append request with no entries.
     pub(crate) append: Append,

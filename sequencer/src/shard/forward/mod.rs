@@ -131,7 +131,7 @@ struct PendingForward {
 /// A request accepted from another node.
 enum AcceptedRequest {
     Closed,
-    /// A proposal of this many commands, already handed to the proposer.
+    /// A proposal that was already handed to the proposer. The first field is its number of commands.
     Proposal(usize, oneshot::Receiver<ProposalResult>, WaitingRequest),
     Read(WaitingRequest),
     /// A request that expects this many results, refused because too many are waiting for a stalled shard.

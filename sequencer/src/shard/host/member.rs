@@ -44,12 +44,12 @@ pub struct MemberOptions {
     pub common: String,
     /// Rate limit for sending segments to replicas that catch up, in bytes per second.
     pub move_bytes_per_second: u64,
-    /// Where the progress of the start is reported.
+    /// Receives reports of the node's startup progress.
     pub startup: Startup,
 }
 
 impl MemberOptions {
-    /// The options of a founding node that stores no peer list.
+    /// Creates the options for one of a cluster's initial nodes, which does not persist its peer list.
     pub fn new(level: NodeLevel) -> MemberOptions {
         MemberOptions {
             level,
@@ -164,8 +164,8 @@ pub(crate) async fn open_replicas(opener: ShardOpener, membership: Arc<Membershi
     }
 }
 
-/// Stores the id of every replica of a node that has joined, before any of them starts. Returns whether all of them are
-/// new, and so cannot have acknowledged anything.
+/// Stores the replica id for every shard of a node that has joined, before any of its replicas starts. Returns whether
+/// all the replicas are new, in which case they cannot have acknowledged any log entry.
 async fn create_missing_replicas(opener: &ShardOpener, replica: ReplicaId) -> Result<bool> {
     if replica.generation() == 0 {
         return Ok(false);

@@ -320,7 +320,8 @@ impl ShardOpener {
         Ok(started)
     }
 
-    /// Asks the peers what this node's replica of a shard has acknowledged. Call it before that replica starts.
+    /// Asks the peers which log entries this node's replica of a shard has acknowledged, to detect entries that it has
+    /// lost. Call it before that replica starts.
     pub(super) async fn detect_lost_entries(&self, id: ShardId) -> Result<()> {
         let Some(transport) = &self.others.transport else { return Ok(()) };
         self.maintenance.repair_manifest(id, &self.cache).await?;

@@ -74,8 +74,8 @@ impl Maintenance {
         maintenance
     }
 
-    /// Repairs and scrubs a replica's files until it stops. Call this before its Raft group starts, because replaying
-    /// the log already reads segments.
+    /// Starts the tasks that repair and scrub (verify) a replica's files until the replica stops. Call this before its
+    /// Raft group starts, because replaying the log already reads segments.
     pub(crate) fn watch(&self, core: &Arc<ShardCore>) {
         self.replicas.lock().insert(core.shard(), Arc::downgrade(core));
         let task = repair::spawn_task(core, self.journal.clone(), self.peers.clone());
@@ -140,7 +140,7 @@ impl Sequencer {
     }
 
     /// Starts a scrub (a check of all stored files) on this node or on another, and returns that node's health. If a
-    /// scrub is running there, another follows it. On failure, returns a human-readable reason.
+    /// scrub is already running there, the new scrub starts after it. On failure, returns a human-readable reason.
     pub async fn start_scrub(&self, node: NodeId) -> std::result::Result<NodeHealth, String> {
         let maintenance = self.maintenance().ok_or(READ_ONLY)?;
         if node != maintenance.node {

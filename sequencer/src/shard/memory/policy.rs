@@ -76,7 +76,8 @@ impl MemoryPolicy {
 
     /// Records a measurement, taken `elapsed` after the previous one, to learn how fast memory use grows.
     pub(super) fn observe_growth(&mut self, usage: &MemoryUsage, resident: Option<u64>, elapsed: Duration) {
-        // While messages are refused nothing grows, but the load is probably still there. So the time does not count.
+        // Do not count time during which messages are refused. Memory use does not grow then, although the load is
+        // probably still there.
         let elapsed = if self.refusing { Duration::ZERO } else { elapsed };
         self.growth.observe(usage.dedup, resident.unwrap_or(0), elapsed);
     }
@@ -173,8 +174,8 @@ impl MemoryPolicy {
         self.budget.shared_bytes / if is_short { 8 } else { 4 }
     }
 
-    /// Whether the shard's unsealed entries are old enough to write to a segment file. A follower waits twice as long,
-    /// so that it proposes a `Seal` only if its leader does not.
+    /// Whether the shard's entries that are not yet in a segment file are old enough to be written to one. A follower
+    /// waits twice as long, so that it proposes the `Seal` command for this only if its leader does not.
     fn is_old_enough_to_seal(&self, shard: &ShardLoad, is_short: bool) -> bool {
         let (age_max, records_min) = match is_short {
             true => (self.budget.turnover / LOW_MEMORY_SEAL_AGE_DIVISOR, 1),

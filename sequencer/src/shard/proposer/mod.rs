@@ -100,12 +100,12 @@ enum ProposerEvent {
 }
 
 impl Proposer {
-    /// Creates an open proposer. A [`ProposerTask`] must run to serve it.
+    /// Creates a proposer that accepts proposals. A [`ProposerTask`] must be run to process them.
     pub(crate) fn new(limits: ProposerLimits, queued_commands: Arc<AtomicUsize>) -> Arc<Proposer> {
         Proposer::with_closed_error(limits, queued_commands, ProposalError::NotLeading)
     }
 
-    /// Creates a proposer that refuses everything as read-only.
+    /// Creates a proposer that refuses every proposal because the node is read-only.
     pub(crate) fn read_only() -> Arc<Proposer> {
         let limits = ProposerLimits {
             entry_bytes_max: 0,

@@ -64,7 +64,7 @@ struct SubmittedEntries {
     refused: Arc<AtomicU64>,
 }
 
-/// The entry being built.
+/// The Raft log entry that the proposer is currently filling with commands.
 struct EntryInProgress {
     builder: BatchBuilder,
     tickets: Vec<ReplyTicket>,

@@ -1,6 +1,7 @@
 //! Lists a shard's groups in order of id, a page at a time.
 //!
-//! Invariant: memory is scanned before the segment files, so a row that is sealed meanwhile is not missed.
+//! Invariant: memory is scanned before the segment files, so a row that moves from memory to a segment file during the
+//! scan is not missed.
 
 use std::collections::BTreeSet;
 

@@ -64,7 +64,8 @@ impl GenerationEntries {
     }
 }
 
-/// Iterates over the records to be sealed, in the form and order in which a segment stores them.
+/// Iterates over the records that are to be written to a segment, in the form and order in which the segment stores
+/// them.
 pub(super) fn segment_items<'a>(
     slots: &'a Unsealed,
     entries: &'a GenerationEntries,

@@ -114,7 +114,8 @@ struct RemovedDataCleanupProgress {
 struct SealProgress {
     /// The generations (entries between two `Seal` commands) that wait to be written to segments, oldest first.
     frozen: VecDeque<PendingSeal>,
-    /// The number of the last seal whose segment is published, or 0 if there is none.
+    /// The number of the last seal (flush of the journal to a segment) whose segment is published, or 0 if there is
+    /// none.
     published: u64,
     /// The Raft checkpoint as of the last log entry in the newest published segment.
     checkpoint: Option<Checkpoint>,

@@ -34,7 +34,7 @@ const NO_RATE_LIMIT: u64 = u64::MAX;
 pub(crate) struct ReplayedShard {
     disk: Arc<dyn Disk>,
     core: Arc<ShardCore>,
-    /// The entries since the last `Seal`.
+    /// The log entries since the last `Seal` command (a flush of the journal to a segment file).
     entries: GenerationEntries,
     membership: Membership,
     last: LogId,

@@ -32,7 +32,7 @@ struct Generation {
     began: TimeMs,
 }
 
-/// The size and age thresholds at which a shard's unsealed entries are written to a segment.
+/// The size and age thresholds at which a shard's new journal entries are written to a segment file (sealed).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SealPolicy {
     /// Size threshold, in bytes of entries.

@@ -144,7 +144,7 @@ impl ShardState {
         row.sessions.remove(found);
         if !is_over {
             // An old refresh secret was reused, so two parties hold this session and one of them has stolen it. Notify
-            // the user's devices, which reaches both.
+            // all of the user's devices, so that both parties are told.
             self.notify_own_devices(user, UserId(0), out);
         }
         Err(Refusal::SessionOver)

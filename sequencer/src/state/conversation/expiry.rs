@@ -71,8 +71,8 @@ impl ConversationRow {
         }
     }
 
-    /// Call this when this conversation row replaces the row `before`. If only `before` has message lifetimes
-    /// (disappearing messages), records that new messages no longer expire.
+    /// Call this when this conversation row replaces the row `before`. If `before` has message lifetimes (disappearing
+    /// messages) and this row has none, records that new messages no longer expire.
     pub(in crate::state) fn stop_message_expiry_inherited_from(&mut self, before: &ConversationRow) {
         if self.lifetimes().is_empty() && !before.lifetimes().is_empty() {
             let ended = Lifetime { from: self.last_seq.next(), ms: 0 };

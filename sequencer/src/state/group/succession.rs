@@ -21,7 +21,7 @@ use crate::state::StateView;
 pub struct HeirSearch<'a> {
     change: &'a GroupChange,
     removed: BTreeSet<UserId>,
-    /// The last user scanned.
+    /// The id of the last member examined in the search for the group's next owner.
     after: UserId,
     best: Option<SuccessorRank>,
 }

@@ -22,7 +22,7 @@ use crate::common::time::time;
     skein explain --between alice bob --data-dir ./skein-data\n  \
     skein explain 80000000000000000a3f5c1e9b7d2468 --seq 42 --user carol --data-dir ./skein-data")]
 pub struct ExplainArgs {
-    /// The conversation's id, as `skein conversations -o json` and the admin page show it
+    /// The conversation's id, as shown by `skein conversations -o json` and on the admin page
     #[arg(value_name = "ID")]
     conversation: Option<String>,
     /// The 1:1 conversation of these two users, instead of an id

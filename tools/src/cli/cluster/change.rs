@@ -20,7 +20,8 @@ use crate::common::progress::Progress;
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a command that waits tolerates a server that does not answer. A node restarts well within this time.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a request is repeated while the cluster map has no leader, as it does just after an upgrade.
+/// How long a request is retried while the shard that stores the cluster map has no leader, as happens just after an
+/// upgrade.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Arguments of `skein cluster cancel`, which all changes share.
@@ -42,7 +43,7 @@ pub struct NodeArgs {
 /// Arguments of `skein cluster drain`.
 #[derive(ClapArgs)]
 pub struct DrainArgs {
-    /// Return the node to service instead, like `skein cluster cancel`
+    /// Cancel the change and return the node to service, like `skein cluster cancel`
     #[arg(long)]
     cancel: bool,
     #[command(flatten)]
@@ -72,7 +73,7 @@ pub struct ReplaceArgs {
     remove: RemoveArgs,
 }
 
-/// A change that the command line asks for.
+/// A cluster membership change that was requested on the command line.
 pub struct Request {
     action: NodeAction,
     target: NodeArgs,

@@ -32,7 +32,7 @@ struct ScrubRow {
     checked_files: u32,
     corrupt_files: u32,
     unrepaired_segments: u32,
-    /// Why the node does not scrub, or its progress is unknown.
+    /// The reason why the node is not running a scrub (a check of all stored files), or why its progress is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     failure: Option<String>,
 }
@@ -55,7 +55,7 @@ impl Row for ScrubRow {
 pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let not_started = connect(&args.admin, globals).await?.0.start_scrub().await?;
     loop {
-        // Connect anew, because a scrub can outlast an administrator's token.
+        // Open a new connection, because the administrator's token may expire before the scrub ends.
         let (reports, _) = connect(&args.admin, globals).await?.0.look_at_cluster().await?;
         let rows: Vec<ScrubRow> = reports.into_iter().map(|report| scrub_row(report, &not_started)).collect();
         if !args.wait || rows.iter().all(|row| row.finished || row.failure.is_some()) {

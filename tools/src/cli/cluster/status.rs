@@ -215,7 +215,7 @@ pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result
     let (mut reports, mut gateways) = connection.look_at_cluster().await?;
     while args.wait && !change_rows(&reports).is_empty() {
         tokio::time::sleep(POLL_INTERVAL).await;
-        // Connect anew, because a change can outlast an administrator's token.
+        // Open a new connection, because the administrator's token may expire before the membership change ends.
         (reports, gateways) = connect(&args.admin, globals).await?.0.look_at_cluster().await?;
     }
     let status = ClusterStatus {

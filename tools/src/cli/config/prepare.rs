@@ -30,7 +30,7 @@ const HTTP_PORT: u16 = 7401;
 const CLUSTER_PORT: u16 = 7402;
 const CORE_PORT: u16 = 7403;
 const ADMIN_PORT: u16 = 7404;
-/// The name of the directory for standalone gateways.
+/// The name of the directory that holds the configuration files for standalone gateways.
 const GATEWAY: &str = "gateway";
 
 /// Arguments of `skein config prepare`.
@@ -45,7 +45,7 @@ pub struct Args {
     /// Host name or IP address by which clients reach a load balancer in front of the nodes or gateways
     #[arg(long, value_name = "HOST", value_parser = parse_host)]
     public_host: Option<Host>,
-    /// Where each machine will have its files; {name} stands for node-N or gateway
+    /// Directory in which each machine will keep its files; {name} stands for node-N or gateway
     #[arg(long, value_name = "DIR", default_value = "/etc/skein")]
     config_dir: String,
     /// The nodes' data directory; {name} stands for node-N
@@ -143,7 +143,7 @@ impl Args {
         self.config_dir.replace("{name}", name)
     }
 
-    /// Returns the path that a file will have on its machine, as a TOML string.
+    /// Returns the path at which a file will be installed on the target machine, as a TOML string.
     fn installed_file(&self, name: &str, file: &str) -> String {
         quoted(&format!("{}/{file}", self.installed_dir(name).trim_end_matches('/')))
     }

@@ -1,7 +1,7 @@
-//! The node or gateway that a configuration describes on this machine: its data directory and, if it runs, its pages.
+//! The local node or gateway that a configuration describes: its data directory and, if it is running, its HTTP pages.
 //!
-//! Invariant: requests go only to this machine, and the admin token only to a process whose `/status` matches the
-//! configuration.
+//! Invariant: requests go only to this machine, and the admin token is sent only to a process whose `/status` matches
+//! the configuration.
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
@@ -18,7 +18,8 @@ use serde_json::Value;
 use crate::common::time::now_ms;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The metrics of a node with 4,096 shards are far smaller.
+/// Maximum size of a page fetched from the local process. Even the metrics page of a node with 4,096 shards is far
+/// smaller.
 const PAGE_BYTES_MAX: usize = 64 << 20;
 
 /// What is known about the local server process that a given configuration belongs to.

@@ -3,7 +3,8 @@
 use sd_notify::NotifyState;
 use tokio::time::{MissedTickBehavior, interval};
 
-/// Keep-alive messages per watchdog period, so that a late one does not get the process killed.
+/// Number of keep-alive messages sent per watchdog period. Several are sent, so that one late message does not make
+/// systemd kill the process.
 const KEEP_ALIVES_PER_PERIOD: u32 = 3;
 
 /// Reports to systemd that the process accepts clients, and starts sending keep-alive messages to the unit's watchdog,

@@ -96,7 +96,8 @@ pub async fn login(args: Login, globals: &Globals, printer: &mut Printer) -> Res
     let place = SignInTarget::from_globals(globals)?;
     let connection = place.connect().await?;
     let tokens = match connection.login(&args.name, &password.text).await {
-        // Earlier releases registered the byte order mark of a password file as part of the password.
+        // Retry with the byte order mark, because earlier releases treated the mark at the start of a password file as
+        // part of the password.
         Err(Error::Refused(refusal)) if password.had_bom && refusal.code() == Some(fanout::Code::BadCredentials) => {
             connection.login(&args.name, &format!("\u{feff}{}", password.text)).await?
         }

@@ -87,7 +87,8 @@ struct SaveArgs {
     /// Maximum time to wait for the node to write the snapshot to segment files
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = crate::common::args::duration)]
     timeout: Duration,
-    /// Client address of a node to continue with if the backup fails, as when its node is removed; may be repeated
+    /// Client address of a fallback node to use if the backup fails, for example because its node is removed; may be
+    /// repeated
     #[arg(long = "fallback-server", value_name = "ADDR")]
     fallback_servers: Vec<String>,
     #[command(flatten)]

@@ -1,7 +1,7 @@
 //! Keeps the content of expired messages and of their edits out of an export, even if that content is still on disk.
 //!
 //! Records arrive in order, and among messages with the same lifetime the older ones expire first. It is therefore
-//! enough to remember the newest expired message of each lifetime.
+//! enough to remember, for each lifetime setting, the newest message that has expired.
 
 use logstore::Lifetime;
 use logstore::id::{ConversationId, SeqId, TimeMs};

@@ -125,7 +125,7 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     print_report(&report, globals.output)
 }
 
-/// How the clients of a node connect.
+/// The transport that the clients use to connect to a node.
 #[derive(Clone, Copy)]
 enum Transport<'a> {
     Tcp,

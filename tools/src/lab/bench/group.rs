@@ -14,7 +14,8 @@ use crate::common::exit::Failure;
 use crate::lab::load::accounts::{self, Account};
 use crate::lab::load::wire::Id;
 
-/// Members added per request. This is below the server's limit, and fills an eighth of a frame.
+/// Number of members added per request. This is below the server's limit, and such a request takes an eighth of the
+/// maximum frame size.
 const MEMBERS_PER_REQUEST: usize = 500;
 /// Number of messages, sent one at a time, used to measure the log bytes per message. The median is reported, because
 /// unrelated log entries may be interleaved.

@@ -145,7 +145,8 @@ impl ChildNode {
             if let Some(status) = self.child.try_wait()? {
                 bail!("the server exited with {status}{}", last_log_line(&self.data_dir));
             }
-            // A drained node has started, but stays unready until an operator returns it to service.
+            // Also accept a drained node. It has finished starting, but reports "not ready" until an operator returns
+            // it to service.
             if get(self.http, "/readyz").is_ok_and(|answer| answer.status == 200 || answer.is_drained()) {
                 return Ok(());
             }

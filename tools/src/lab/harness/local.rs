@@ -108,7 +108,7 @@ impl LocalNode {
         loop {
             std::thread::sleep(std::time::Duration::from_millis(200));
             let mut running = self.beside.running.lock().unwrap_or_else(PoisonError::into_inner);
-            // `None` means that a signal arrived, and its handler thread will exit this process.
+            // If `running` is `None`, a signal has arrived, and the signal handler's thread will exit this process.
             for node in running.iter_mut().flat_map(|running| &mut running.nodes) {
                 if let Some(status) = node.ended()? {
                     anyhow::bail!("the server exited with {status}");

@@ -95,7 +95,8 @@ pub fn prepare_with(dir: &Path, wanted: ClusterSpec, finds: &PeerAddress<'_>) ->
             bail!("{} belongs to a different cluster than the other nodes", data_dir.display());
         }
         let file = cluster_file_for_node(&plan, one.node, finds)?;
-        // A node that has replaced its replicas since has another key than node 1's file lists.
+        // Do not set up an existing node again. If it has replaced its replicas since it was created, its key differs
+        // from the one listed in node 1's cluster file.
         if !data_dir.join("node.toml").exists() {
             file.found_at(&data_dir, one.node, level, true, &now)?;
         }

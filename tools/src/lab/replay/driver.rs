@@ -23,7 +23,7 @@ use crate::lab::load::wire::{Id, Link, Malformed, SendAck};
 
 /// The replay gives up after this long without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
-/// Connect timeout. Connecting blocks the loop.
+/// Timeout for opening a connection. The event loop is blocked while it connects.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum new connections per event loop iteration.
 const CONNECTS_PER_ITERATION: usize = 64;

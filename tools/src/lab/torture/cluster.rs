@@ -41,7 +41,7 @@ pub struct Cluster {
     dir: tempfile::TempDir,
 }
 
-/// The means to put a new node at the position of an old one.
+/// The state needed to replace a node of the test cluster with a new node.
 struct Turnover {
     /// The spare machine: the one on which the next node will join, or on which a departing node still runs.
     spare: Node,

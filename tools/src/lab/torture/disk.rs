@@ -42,7 +42,7 @@ impl Disk {
         run_tool("umount", &[&self.at])
     }
 
-    /// Takes up all free space. Call this again to take up the space that the node has freed since.
+    /// Fills all free space on the disk. Call this again to fill any space that the node has freed since.
     pub fn fill(&self) -> anyhow::Result<()> {
         let filler = std::fs::File::options().create(true).append(true).open(self.at.join(FILLER_FILE))?;
         let mut bytes = IMAGE_BYTES;

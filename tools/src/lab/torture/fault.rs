@@ -38,11 +38,12 @@ pub enum FaultKind {
     CorruptJournal,
     /// Runs `skein cluster replace`, and then lets a new node join.
     Replace,
-    /// The join of a new node, then `skein cluster remove`.
+    /// Adds a new node, then runs `skein cluster remove`.
     Remove,
     /// Runs `skein cluster drain`, and then `skein cluster cancel`.
     Drain,
-    /// kill -9 and the loss of the whole data directory, then `skein cluster replace` and a join under the same id.
+    /// Kills a node with kill -9 and deletes its whole data directory. Then runs `skein cluster replace`, and the node
+    /// joins again under the same id.
     LostDisk,
     /// Restarts a node with a different port for connections from its peers.
     NewAddress,
@@ -131,7 +132,8 @@ impl FaultKind {
         FaultKind::CORRUPTION.contains(&self) || self == FaultKind::LostDisk
     }
 
-    /// Whether this is planned work, which must cost no failed send and no connection at a standalone gateway.
+    /// Whether this is planned maintenance, during which no send may fail and no connection to a standalone gateway may
+    /// be lost.
     pub fn is_planned_work(self) -> bool {
         matches!(self, FaultKind::Replace | FaultKind::Remove | FaultKind::Drain)
     }

@@ -149,13 +149,15 @@ impl Injector {
             _ => with_cluster(cluster, move |cluster| cluster.heal(replica, kind)).await?,
         }
         if kind == FaultKind::SyncLies && self.with_node(replica, |node| Ok(node.binary.is_none())).await? {
-            // A node that finds its journal corrupt joins again, and is ready shortly before it votes.
+            // A node that finds its journal corrupt joins the cluster again. It reports ready shortly before it becomes
+            // a voter, so wait until the membership change is complete.
             self.until_reported(replica, is_settled).await?;
         }
         Ok(holds)
     }
 
-    /// Runs a fault that has several steps. Dropping `process` allows other faults of the node.
+    /// Runs a fault that has several steps. `process` is a lock on the node: once it is dropped, other faults may be
+    /// injected into that node.
     async fn run_procedure(&self, injection: &Injection, process: OwnedMutexGuard<()>) -> anyhow::Result<()> {
         let &Injection { at, replica, kind, lasts, .. } = injection;
         let chance = &mut SmallRng::seed_from_u64(at.as_millis() as u64);

@@ -19,7 +19,7 @@ use super::inject::{Injector, with_cluster};
 use super::node::Node;
 use super::plan::between;
 
-/// The test stores no media files, but the cluster cannot know that of a node that is down.
+/// The test stores no media files, but the cluster cannot verify this for a node that is down, so the flag is needed.
 const WITHOUT_MEDIA: &[&str] = &["--give-up-media"];
 /// Maximum delay between the start of a node's join or removal and killing that node. A join or removal takes a few
 /// seconds.
@@ -41,7 +41,7 @@ impl Injector {
         self.until_reported(replica, is_settled).await
     }
 
-    /// Lets a new node join and become a voter, and then removes an old one.
+    /// Adds a new node, waits until it is a voter, and then removes an old node.
     pub(super) async fn add_and_remove_node(
         &self,
         replica: Replica,
@@ -147,7 +147,7 @@ impl Injector {
     }
 }
 
-/// Whether a node is in service, and every shard has the members that the cluster map plans.
+/// Whether a node is in service, and every shard's Raft membership matches the plan in the cluster map.
 pub(super) fn is_settled(report: &NodeChange) -> bool {
     report.state == "active" && report.is_finished && report.shards_done == report.shards
 }

@@ -315,7 +315,7 @@ impl Node {
         ended.with_context(|| format!("node {} is still running{}", self.id(), last_log_line(self.data_dir())))
     }
 
-    /// Checks that a node that has exited knew of its removal, and has deleted its replicas.
+    /// Checks that a node that has exited had completed its removal from the cluster, and has deleted its replicas.
     pub fn ensure_has_left(&mut self, has_exited_properly: bool) -> anyhow::Result<()> {
         self.child = None;
         let (id, dir) = (self.id(), self.data_dir());
@@ -325,7 +325,7 @@ impl Node {
         kept.map_or(Ok(()), |part| Err(anyhow::anyhow!("the removed node {id} has kept its {part} directory")))
     }
 
-    /// Fails, with the node's own explanation, unless it accepts clients.
+    /// Fails unless the node accepts clients. The error includes the node's own explanation of why it is not ready.
     pub fn ensure_ready(&self) -> anyhow::Result<()> {
         ensure!(!self.is_paused, "the node is paused");
         let answer = self.location.inside(|| get(self.of.http, "/readyz"))?;

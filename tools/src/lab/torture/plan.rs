@@ -22,8 +22,8 @@ use super::partition::{self, Cut, cuts};
 pub const GAP_MAX: Duration = Duration::from_secs(5);
 /// Maximum duration of an injected pause or network partition. A longer fault would be no different from an outage.
 pub const FAULT_DURATION_MAX: Duration = Duration::from_secs(30);
-/// Minimum fault-free time between faults. A node that is paused again 0.1 s after resuming cannot show that it
-/// recovers.
+/// Minimum fault-free time between faults. If a node were paused again 0.1 s after resuming, the test could not tell
+/// whether it recovers.
 pub const RECOVERY_GAP: Duration = Duration::from_secs(1);
 /// Minimum time between the starts of two faults. Exception: in a run where every fault ends with an immediate restart,
 /// this value is used as the maximum, so that more faults fit into the run.

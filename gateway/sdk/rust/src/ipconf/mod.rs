@@ -36,7 +36,7 @@ pub struct ListedGateway {
     pub websocket: String,
     /// The gateway's zone. Empty if it has none.
     pub zone: String,
-    /// `false` if it is overloaded or full, or cannot store messages.
+    /// `false` if the gateway is overloaded or full, or cannot store messages.
     pub healthy: bool,
 }
 
@@ -107,7 +107,8 @@ fn parse_urls(server: &str) -> Result<Vec<Url>, Error> {
     Ok(urls)
 }
 
-/// The URL at which a listed gateway itself serves the list. It has the query of `configured`, and is as secure.
+/// The URL at which a listed gateway serves the gateway list. It keeps the query string of `configured`. Returns `None`
+/// if it would be less secure than `configured`.
 fn ipconf_url_of(gateway: &ListedGateway, configured: &Url) -> Option<Url> {
     let base = gateway.websocket.strip_prefix("ws")?.strip_suffix("/v1/ws")?;
     let mut url = Url::parse(&format!("http{base}/v1/ipconf")).ok()?;

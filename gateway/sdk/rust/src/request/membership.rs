@@ -28,7 +28,7 @@ pub enum NodeMedia {
     RequireNone,
     /// The departing node's media files have been copied to the node with this id.
     Heir(NodeId),
-    /// The files are lost.
+    /// The node's media files are abandoned, and so are lost.
     GiveUp,
 }
 

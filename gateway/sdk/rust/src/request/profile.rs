@@ -13,7 +13,7 @@ use crate::{Connection, Error};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Profile {
-    /// The user. Ignored when a profile is set.
+    /// The user's id. Ignored in a request that updates the profile.
     pub user: UserId,
     /// The account's name. Ignored in a request that updates the profile.
     pub name: String,

@@ -74,7 +74,8 @@ pub(super) async fn require_no_more_uploads(
     Err(RequestError::new(Code::NotAllowed, what))
 }
 
-/// Fails if `heir` lacks any file in a sample of `node`'s files. A node that does not answer cannot be sampled.
+/// Fails if `heir`, the node that takes over the media files, lacks any file in a sample of `node`'s files. No sample
+/// can be taken from a node that does not answer.
 async fn require_copies(core: &LocalCore, node: NodeId, heir: NodeId) -> Result<(), RequestError> {
     let Some(sample) = stored_on(core, node, Vec::new()).await.filter(|sample| !sample.is_empty()) else {
         return Ok(());
@@ -90,8 +91,8 @@ async fn require_copies(core: &LocalCore, node: NodeId, heir: NodeId) -> Result<
     Err(RequestError::new(Code::NotAllowed, what))
 }
 
-/// Returns those of `media` that a node stores, or a sample of its files if `media` is empty. `None` if it does not
-/// answer.
+/// Returns the ids in `media` whose files the node stores, or a sample of the node's files if `media` is empty. Returns
+/// `None` if the node does not answer.
 async fn stored_on(core: &LocalCore, node: NodeId, media: Vec<u64>) -> Option<Vec<u64>> {
     if node == core.about().node() {
         return stored_here(core, media).await.ok();

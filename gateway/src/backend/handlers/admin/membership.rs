@@ -55,14 +55,15 @@ pub(crate) async fn progress(core: &LocalCore, _: Caller, body: Bytes) -> Answer
     Ok(encode(&report))
 }
 
-/// Describes a node as this node's copy of the map has it. `None` if the map does not know the node.
+/// Describes a node according to the local copy of the cluster map. `None` if the node is not in the map.
 pub(in crate::backend::handlers) fn describe_node(
     core: &LocalCore,
     map: &ClusterMap,
     node: NodeId,
 ) -> Option<proto::NodeChange> {
     let mut progress = map.progress(node)?;
-    // A removed node gets no more entries of the map, and learns of its removal from its peers.
+    // A removed node receives no further updates of the cluster map, so its own copy never shows the removal. It learns
+    // of the removal from its peers instead.
     if node == core.about().node() && core.sequencer().until_removed().now_or_never().is_some() {
         (progress.stage, progress.shards_done) = (ChangeStage::Removed, progress.shards);
     }

@@ -8,7 +8,7 @@ use skein_protocol::limits::OPERATOR_PAGE_MAX;
 
 use super::paging::page_size;
 
-/// The page size of a request that gives none.
+/// The page size to use if a request does not specify one.
 const DEFAULT_PAGE_SIZE: usize = 100;
 
 fn page_limit(asked: u32) -> usize {

@@ -214,7 +214,7 @@ impl PasswordAttempt {
         answer
     }
 
-    /// Refuses the attempt if its address is over a limit.
+    /// Refuses the password attempt if the client's IP address has exceeded a limit.
     fn check_limits(&self, now: Instant) -> Result<(), RequestError> {
         let Some((limit, what, wait)) = self.exceeded_limit(now) else { return Ok(()) };
         self.client.limiter.report_refusal(&self.client.address, limit, now);

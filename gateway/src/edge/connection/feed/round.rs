@@ -117,8 +117,8 @@ impl Feed {
             return None;
         }
         self.slots[subscription.slot].advance_reached_index(as_of);
-        // Notifications of conversations' latest seq_ids may still be queued. They are older than these conversation
-        // summaries, so write them first.
+        // Notifications of conversations' latest seq_ids may still be queued. Write those notifications first, because
+        // they are older than the conversation summaries that follow.
         self.interest.write_heads(out);
         // Reserve up front, because a growing buffer is copied each time.
         out.reserve(rows.iter().map(|row| row.bytes.len()).sum::<usize>().min(self.backlog_frame_bytes()));

@@ -60,8 +60,9 @@ pub(crate) fn render(handle: &PrometheusHandle) -> String {
     page + &stage_cpu
 }
 
-/// Repeats the counter `skein_stage_cpu_nanoseconds_total` of a rendered page in seconds, the base unit that Prometheus
-/// asks for. It cannot be recorded that way, because the recorder's counters are integers.
+/// Takes a rendered metrics page, and returns its counter `skein_stage_cpu_nanoseconds_total` converted to seconds, the
+/// base unit that Prometheus recommends. The counter cannot be recorded in seconds, because the recorder's counters are
+/// integers.
 fn stage_cpu_in_seconds(page: &str) -> String {
     const NAME: &str = "skein_stage_cpu_seconds_total";
     let convert = |line: &str| {

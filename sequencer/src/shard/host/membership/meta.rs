@@ -119,7 +119,7 @@ impl Membership {
         written.map(drop).map_err(|why| Error::Refused { shard: ShardId::META, why })
     }
 
-    /// Publishes every map that the local replica applies. Runs forever.
+    /// Publishes every cluster map that the local replica of the meta shard applies. Runs forever.
     pub(super) async fn publish_maps(&self, meta: &Arc<Shard>) {
         loop {
             let mut applied = pin!(meta.core.applied_signal().notified());

@@ -36,7 +36,8 @@ impl Membership {
         join(self.steer_leadership(group), self.follow_plans(group, meta)).await;
     }
 
-    /// Tells the replica which nodes should and should not lead. The Raft ticker makes the transfers.
+    /// Tells the replica which nodes should and should not lead. The Raft ticker then performs any leadership
+    /// transfers.
     async fn steer_leadership(&self, group: &Group) {
         let mut version = 0;
         loop {
@@ -86,7 +87,7 @@ async fn take_step(group: &Group, meta: &Shard) -> Result<bool, ChangeFailed> {
         Move::SetVoters(_) | Move::Wait => return Ok(false),
         Move::Report => {
             group.repeat_membership(&view).await?;
-            // If the report is lost, the shard stays pending and its leader reports again.
+            // Losing the report is harmless: the shard stays listed as pending, so its leader reports again.
             let report = MapStep::Reached { shard: group.shard(), plan: map.plan.number };
             let _ = meta.execute(Command::Map(Box::new(report))).await;
             return Ok(false);

@@ -10,11 +10,11 @@ use logstore::segment::{SegmentInfo, Span};
 /// The segment, if any, that another replica can supply to replace a corrupt one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Replacement<'a> {
-    /// The same segment, or the result of merging or rewriting it.
+    /// The other replica has the same segment, or a segment made by merging or rewriting it.
     Segment(&'a SegmentInfo),
     /// The other replica has no usable copy, because it is behind this one in writing, merging or rewriting segments.
     Behind,
-    /// The replica has merged the segment with others that this replica has not written yet.
+    /// The other replica has merged the segment with later segments, which the local replica has not written yet.
     Ahead,
 }
 

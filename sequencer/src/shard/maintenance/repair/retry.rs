@@ -1,7 +1,7 @@
-//! Repeats a read that met a corrupt segment, until a peer has supplied the block or the segment is repaired.
+//! Retries a read that hit a corrupt segment, until a peer has supplied the block or the segment is repaired.
 //!
-//! Invariant: a read fails as damaged only if no other node has an intact copy. If one may have, the read fails with a
-//! timeout, which tells the client to try again.
+//! Invariant: a read fails with a corruption error only if no other node has an intact copy. If another node may have
+//! one, the read fails with a timeout, which tells the client to try again.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const RETRY_DELAY_INITIAL: Duration = Duration::from_millis(5);
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(80);
 /// How long a read is retried although no node has an intact file. A peer may still have the block that it needs.
 const WAIT_MIN: Duration = Duration::from_secs(1);
-/// How long a read is retried at most.
+/// Maximum time for which a read of a corrupt segment is retried.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The retries of one read.

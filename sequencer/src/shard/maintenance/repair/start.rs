@@ -31,8 +31,8 @@ use crate::{Error, Result, runtime};
 
 /// The delay before the other nodes are asked again.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// How often the nodes are searched in vain before the start fails. A search also fails if a compaction deletes the file
-/// during its download.
+/// Number of unsuccessful searches of the other nodes for an intact file after which startup fails. A search also
+/// counts as unsuccessful if a compaction deletes the file while it is being downloaded.
 const SEARCHES_MAX: u32 = 3;
 
 impl Maintenance {
@@ -239,15 +239,16 @@ fn last_sealed(manifest: &Manifest) -> LogId {
     manifest.checkpoint().map(|checkpoint| checkpoint.seal).unwrap_or_default()
 }
 
-/// Records in the manifest that it comes from another replica, so the local journal may end before its segments do.
+/// Marks the manifest as copied from another replica, which means that the local journal may end before the manifest's
+/// segments do.
 fn flagged_as_installed(manifest: Manifest) -> Option<Manifest> {
     let Some(checkpoint) = manifest.checkpoint() else { return Some(manifest) };
     let state = Checkpoint::decode(&checkpoint.state)?.encode_as_installed_from_peer();
     manifest.with_checkpoint_state(Bytes::from(state)).ok()
 }
 
-/// The path of the empty file that marks a segment for verification. As a temporary file, it is deleted by the start
-/// that has verified the segment.
+/// The path of the empty file that marks a segment for verification at the next startup. It is named as a temporary
+/// file, so that startup deletes it after verifying the segment.
 fn marker_path(info: &SegmentInfo) -> String {
     format!("{}.verify.tmp", info.path())
 }

@@ -30,9 +30,9 @@ const RETRY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The delay after a failed repair. It doubles up to `RETRY_DELAY_MAX`.
 const RETRY_DELAY_INITIAL: Duration = Duration::from_millis(500);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
-/// The longest delay while peers are expected to provide a copy soon.
+/// Maximum retry delay while peers are expected to provide an intact copy of the segment soon.
 const WAITING_DELAY_MAX: Duration = Duration::from_secs(5);
-/// Timeout for a peer's copy of one block.
+/// Timeout for fetching a copy of one segment block from a peer.
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Spawns a replica's repair task, which runs until the replica stops or is dropped.

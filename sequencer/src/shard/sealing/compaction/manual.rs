@@ -37,8 +37,8 @@ impl Shard {
         sealing::compact_plans(self).await
     }
 
-    /// Writes the shard's unsealed entries to a segment, so that the latest removals are included, and then calls
-    /// [`Shard::compact`]. Does nothing while an operator-requested compaction is in progress.
+    /// Writes the shard's remaining journal entries to a segment, so that the latest removals are included, and then
+    /// calls [`Shard::compact`]. Does nothing while an operator-requested compaction is in progress.
     pub async fn seal_and_compact(&self) -> Result<()> {
         if !self.core.sealing().is_compacting() {
             self.seal().await?;

@@ -99,7 +99,7 @@ async fn catch_up_state_store(shard: &Arc<Shard>, options: &SealingOptions) {
     let sealed = shard.read(|_, records| records.sealed().clone());
     let Some(turn) = options.turns.acquire_preemptible_permit().await else { return };
     let mut work = MergeJob::new(shard.core.clone(), shard.journal.clone(), turn, options.bytes_per_second);
-    // This fails only if the runtime is stopping.
+    // Ignore the error, which occurs only if the runtime is stopping.
     let _ = runtime::blocking(move || work.update_state_store(sealed.manifest())).await;
 }
 

@@ -21,8 +21,8 @@
 
 use crate::table::{partition_of_hash, prefetch_line};
 
-/// The number of tables. At 10 million ids each holds 5,000, and doubling one takes about 25 µs if its memory is
-/// readily available.
+/// The number of hash tables in the index. At 10 million message ids, each table holds 5,000. Doubling the size of one
+/// table then takes about 25 µs, if the memory is readily available.
 const TABLE_COUNT: usize = 2048;
 /// The number of entries per cache line.
 const ENTRIES_PER_CACHE_LINE: usize = 8;

@@ -17,7 +17,7 @@ use crate::row::codec::{StateRow, put_message_lifetimes, read_lifetimes};
 use crate::row::{Key, ShardRow};
 use crate::{Effect, Level};
 
-/// Encodes one page of an outbox's effects as a row value.
+/// Encodes one page of an outbox's effects (cross-shard messages) as a row value.
 pub(crate) fn encode_outbox_page<'a>(effects: impl ExactSizeIterator<Item = &'a Arc<Effect>>) -> Bytes {
     value(VERSION, |out| {
         out.count(effects.len());

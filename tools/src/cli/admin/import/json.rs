@@ -83,7 +83,8 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// Formats an error without its position, which is relative to the object, and without the file's control characters.
+/// Formats a JSON error. Omits its position, which is relative to the object rather than the file, and any control
+/// characters that came from the file.
 fn describe_json_error(error: &serde_json::Error) -> String {
     let message = error.to_string();
     let message = message.rsplit_once(" at line ").map_or(message.as_str(), |(message, _)| message);

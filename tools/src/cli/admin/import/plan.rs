@@ -20,7 +20,7 @@ use super::entry::{Entry, split_into_batches};
 /// The result of validating a file of accounts to import.
 #[derive(Default)]
 pub(super) struct ImportPlan<'a> {
-    /// The accounts to import, each with its id if it exists.
+    /// The accounts to import, each with its user id if the account already exists.
     pub accepted: Vec<(&'a Entry, Option<UserId>)>,
     /// The accounts that cannot be imported, each with the reason.
     pub problems: Vec<(&'a Entry, String)>,

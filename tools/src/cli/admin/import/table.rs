@@ -135,8 +135,8 @@ fn trimmed_cells(record: &StringRecord) -> Vec<String> {
     record.iter().map(tidy).collect()
 }
 
-/// Returns the line of `text` on which a CSV record begins. The parser's own position points at any empty lines before
-/// the record.
+/// Returns the number of the line in `text` on which a CSV record begins. The parser's own position cannot be used
+/// directly, because it points at any empty lines before the record.
 fn line_number_of(record: &StringRecord, text: &str) -> u64 {
     record.position().map_or(0, |position| {
         let empty_lines = text.as_bytes()[position.byte() as usize..].iter().take_while(|byte| **byte == b'\n');

@@ -8,8 +8,8 @@ use anyhow::Context;
 
 use crate::common::time::{now_ms, time};
 
-/// Linux's descriptions of the machine. The environment and the command lines of processes may hold secrets, so they
-/// are not among them.
+/// The Linux system files that describe the machine. Files with the environment or command line of a process are left
+/// out, because they may hold secrets.
 const SYSTEM_FILES: [&str; 9] = [
     "/etc/os-release",
     "/proc/version",

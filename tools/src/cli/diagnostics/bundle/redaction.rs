@@ -11,7 +11,8 @@ use serde_json::Value;
 
 const REDACTED: &str = "(redacted)";
 
-/// The keys and sections whose values are addresses, sizes, durations or fixed words.
+/// The configuration keys and sections that are safe to include, because their values are addresses, sizes, durations
+/// or fixed words.
 const HARMLESS_KEYS: &str = "data_dir listen http http_origins admin_listen roles drain_timeout process cluster core \
     gateway ipconf journal sequencer retention abuse limits log.format log.level media.store media.types media.keep_free \
     auth.registration auth.deletion auth.access_token_lifetime auth.refresh_token_lifetime before_send.deadline \

@@ -25,7 +25,8 @@ pub(super) fn check_open_files(config: &Config) -> Finding {
     Finding::new("open files", verdict, detail)
 }
 
-/// Binds every address that the node listens on. They are held together, so that a port used twice is found too.
+/// Binds every address that the node listens on. All the sockets stay open at once, so that a port that is configured
+/// twice is also detected.
 pub(super) fn check_ports(node: &LocalNode) -> Vec<Finding> {
     let is_running = node.status.is_some() || node.is_directory_in_use();
     let (mut held, mut findings) = (Vec::new(), Vec::new());

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 use super::keys::KeyDecoder;
 
-/// Maximum number of reads whose events have not been handled.
+/// Maximum number of terminal reads whose input events may be waiting to be handled.
 const QUEUED_READS_MAX: usize = 16;
 /// The value that disables a special character: `_POSIX_VDISABLE`.
 const DISABLED_CHARACTER: u8 = if cfg!(target_os = "linux") { 0 } else { 0xff };

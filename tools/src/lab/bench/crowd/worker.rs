@@ -297,7 +297,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Sends a heartbeat for every `TICKS_PER_HEARTBEAT`-th member.
+    /// Sends a heartbeat on behalf of one in every `TICKS_PER_HEARTBEAT` members.
     fn send_heartbeats(&mut self, beat: usize) -> anyhow::Result<()> {
         for at in (beat..self.members.len()).step_by(TICKS_PER_HEARTBEAT) {
             let member = &mut self.members[at];

@@ -53,7 +53,7 @@ pub struct Report {
     pub verdict: Verdict,
     /// Size in bytes of the Raft log entry for one message to this group.
     pub log_bytes: u64,
-    /// Bytes of the log entry for one message in a group of two.
+    /// Size in bytes of the log entry for one message in a group with two members.
     pub log_bytes_of_two: u64,
     /// Baseline latency to the last member, from a plain loop that writes the same bytes to the same number of sockets.
     pub floor_last_member_ms: Percentiles,

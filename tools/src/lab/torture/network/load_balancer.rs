@@ -34,7 +34,7 @@ impl LoadBalancer {
         self.ports.iter().map(|(address, _)| *address).collect()
     }
 
-    /// Changes the target of the port at `index`. Open connections stay where they are.
+    /// Changes the address to which the port at `index` forwards. Open connections keep their old target.
     pub fn redirect(&self, index: usize, target: SocketAddr) {
         *self.ports[index].1.lock() = target;
     }

@@ -12,7 +12,7 @@ use crate::store::QueueId;
 
 /// Maximum number of messages that one transaction takes from the queue or settles.
 const BATCH_MESSAGES_MAX: usize = 256;
-/// Maximum number of submitted messages that wait to be settled. Beyond this, messages stay in the store.
+/// Maximum number of submitted messages that may await their outcome. Further messages stay queued in the local store.
 const WAITING_TICKETS_MAX: usize = 1024;
 
 impl Worker {

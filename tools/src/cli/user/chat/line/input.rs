@@ -1,6 +1,8 @@
-//! The source of the line mode's messages: an editable prompt on a terminal, and otherwise plain lines.
+//! The source of messages in the chat's line mode: an editable prompt if standard input is a terminal, and plain lines
+//! otherwise.
 //!
-//! Invariant: `/help` is a command only on a terminal. From a pipe it is a message, like every line but `/quit`.
+//! Invariant: `/help` is a command only on a terminal. In piped input, every line except `/quit` is sent as a message,
+//! including `/help`.
 
 use std::io::{self, IsTerminal};
 

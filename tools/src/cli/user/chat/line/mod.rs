@@ -105,7 +105,7 @@ impl Chat<'_> {
                 }
             }
         }
-        // Show the events that arrived with the last acks.
+        // Show the events that arrived together with the last acknowledgements.
         while let Some(group) = futures::FutureExt::now_or_never(session.next_group()) {
             self.print_events(group?).await?;
         }

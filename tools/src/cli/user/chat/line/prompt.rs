@@ -95,7 +95,8 @@ impl Drop for Prompt {
     }
 }
 
-/// Returns the cells that a row has for text. The last column stays empty, so that the terminal never wraps a row.
+/// Returns the number of terminal columns available for text. The last column stays empty, so that the terminal never
+/// wraps a row.
 fn text_width() -> usize {
     usize::from(terminal::size().0).saturating_sub(MARKER.len() + 1)
 }

@@ -24,7 +24,7 @@ const LISTED_CONVERSATIONS_MAX: u32 = 500;
 pub struct App {
     pub store: Store,
     pub describer: Describer,
-    /// The store's owner. `None` before the first connection.
+    /// The user who owns the local store. `None` before the first connection.
     pub user: Option<User>,
     pub status: Status,
     /// The conversation list, with archived conversations last.
@@ -43,7 +43,7 @@ pub struct App {
     pub unsent_count: usize,
     /// The number of queued messages that the server has refused.
     pub refused_count: usize,
-    /// Whether the terminal's window has the focus. Terminals that do not report their focus always have it.
+    /// Whether the terminal's window has the focus. Always true for terminals that do not report focus changes.
     pub has_focus: bool,
     /// Where the last frame showed each conversation of the list, for mouse clicks.
     pub entry_areas: Vec<(Rect, ConversationId)>,
@@ -119,7 +119,7 @@ impl App {
         Ok(app)
     }
 
-    /// Takes note of a change that the client has made.
+    /// Updates the screen's state after the client has changed the local store.
     pub fn apply_update(&mut self, update: &Update) -> Result<(), StoreError> {
         self.note_store_change();
         let Update::Event(event) = update else { return Ok(()) };

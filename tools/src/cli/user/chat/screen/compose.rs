@@ -20,7 +20,7 @@ use crate::common::time::now_ms;
 
 /// The length of the text that a reply quotes. It keeps the quote within the server's limit of 512 bytes.
 const QUOTE_BYTES_MAX: usize = 256;
-/// The number of recent records whose users can be mentioned.
+/// The number of recent records that are searched for users who can be mentioned.
 const MENTION_RECORDS_MAX: u32 = 500;
 /// The server's limit for the mentions of one message.
 const MENTIONS_MAX: usize = 100;
@@ -129,7 +129,8 @@ impl App {
         Ok(None)
     }
 
-    /// Opens the 1:1 with the user of this account name. Only a 1:1 that is not in the list needs the server.
+    /// Opens the 1:1 conversation with the user who has this account name. The server is contacted only if that
+    /// conversation is not in the local list.
     pub fn open_direct(&mut self, name: String) -> Handled {
         let Some(conversation) = self.find_direct(&name)? else {
             return Ok(Some(Action::Request(Request::OpenDirect(name))));

@@ -93,7 +93,8 @@ pub struct RowWriter<'a> {
     is_selected: bool,
     /// The time of the previous record.
     previous_time: Option<TimeMs>,
-    /// The sender and time of the last heading, unless a divider or an announcement has followed it.
+    /// The sender and time shown in the last message heading. `None` if a divider or an announcement was written after
+    /// that heading.
     heading: Option<(UserId, TimeMs)>,
 }
 
@@ -123,7 +124,7 @@ impl<'a> RowWriter<'a> {
         self.write_styled_divider(label, MUTED);
     }
 
-    /// Starts the rows of a record with the dividers that precede it.
+    /// Writes the divider rows that precede a record.
     pub fn begin_record(&mut self, record: &Record, is_first_unread: bool) {
         self.seq = record.seq_id;
         let time = to_local(record.sent_at);

@@ -44,7 +44,7 @@ mod view;
 
 /// The delay between a change in the store and the next frame. A burst of changes shares one frame.
 const FRAME_DELAY: Duration = Duration::from_millis(30);
-/// Maximum number of the user's requests that wait for the server.
+/// Maximum number of the user's requests that may await a response from the server.
 const PENDING_REQUESTS_MAX: usize = 16;
 /// On exit, how long the chat waits for its queued messages to be sent, if it is online.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(3);

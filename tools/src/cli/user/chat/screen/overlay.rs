@@ -57,7 +57,8 @@ pub enum Destination {
 pub struct TextPage {
     pub title: String,
     pub lines: Vec<String>,
-    /// The number of rows above the screen. Drawing limits it to the length of the text.
+    /// The number of rows scrolled off the top of the screen. It is clamped to the length of the text when the page is
+    /// drawn.
     pub scrolled_rows: usize,
 }
 

@@ -15,7 +15,8 @@ use crate::common::exit::Failure;
 
 /// The number of records that one request for older history reads.
 const HISTORY_PAGE_RECORDS: u32 = 100;
-/// The pause after a failed request for older history, which the next frame would otherwise repeat at once.
+/// Delay before retrying a failed request for older history. Without it, the next screen redraw would repeat the
+/// request at once.
 const HISTORY_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Maximum number of members that `/members` lists.
 const LISTED_MEMBERS_MAX: u32 = 200;
@@ -39,7 +40,7 @@ pub enum Request {
     Recall(Box<Record>),
 }
 
-/// What the screen does after a request has succeeded.
+/// The action that the chat screen takes after a request has succeeded.
 pub enum Completion {
     Done,
     Notice(String),

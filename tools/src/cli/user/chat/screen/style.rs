@@ -1,6 +1,6 @@
 //! The text styles. They use only the terminal's own palette and background, so they suit light and dark themes.
 //!
-//! Invariant: color is never the only sign of a state.
+//! Invariant: no state is indicated by color alone.
 
 use logstore::id::UserId;
 use ratatui_core::style::{Color, Modifier, Style};
