@@ -35,7 +35,9 @@ impl From<Refusal> for RequestError {
             Refusal::NoSuchRecord => (Code::BadRange, "no such record"),
             Refusal::Importing => (Code::Importing, "the conversation is being imported"),
             Refusal::NotEmpty => (Code::NotEmpty, "the conversation already has records"),
-            Refusal::ImportMisfit => (Code::BadField, "the imported data does not follow on from the stored data"),
+            Refusal::ImportMisfit => {
+                (Code::BadField, "the imported data does not continue from where the stored data ends")
+            }
             Refusal::Muted => (Code::Muted, "cannot send for now: you or the whole group are muted"),
             Refusal::AdminsPost => (Code::AdminsPost, "only admins can post in this group"),
             Refusal::Dissolved => (Code::Dissolved, "the group has been dissolved"),

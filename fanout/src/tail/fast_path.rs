@@ -41,7 +41,12 @@ impl Tails {
             (self.tails.iter(), SmallVec::<[(usize, &ShardTail); 2 * SHARDS_PER_PREFETCH]>::new());
         for (at, (&(shard, as_of), &(_, cursor))) in answers.iter().zip(cursors).enumerate() {
             if !nowhere.has(shard) || cursor > as_of {
-                open.push((at, tails.find(|tail| tail.id == shard).expect("the shard's tail was found above")));
+                open.push((
+                    at,
+                    tails.find(|tail| tail.id == shard).expect(
+                        "the shard's tail (its buffer of recent entries) must exist, because it was just found",
+                    ),
+                ));
             }
         }
         let mut looks = FAST_PATH_CONVERSATIONS_MAX;

@@ -137,7 +137,10 @@ pub(super) async fn resolve_cluster(
             (Member::of(ClusterFile { cluster, shards, nodes }), node, level)
         }
         _ => {
-            return Err(StartError::new("the cluster's answer to the join request is unknown", "report this as a bug"));
+            return Err(StartError::new(
+                "the cluster sent an unexpected kind of answer to the join request",
+                "report this as a bug",
+            ));
         }
     };
     member.file.init_locked_directory(lock, node, level, config.dev, now)?;

@@ -51,7 +51,7 @@ impl JoinClient {
             if began.elapsed() > patience {
                 return Err(JoinFailure::TimedOut(StartError::new(
                     format!("no node of the cluster is reachable and ready to admit this node: {why}"),
-                    "remove that cause, or correct --join; then start this node again",
+                    "fix the problem above, or correct --join; then start this node again",
                 )));
             }
             if why != last_reason {

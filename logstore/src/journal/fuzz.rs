@@ -18,7 +18,7 @@ pub fn recode_block(block: &[u8]) -> Option<(bool, Vec<u8>)> {
     let mut builder = BlockBuilder::new(0);
     for (offset, frame, payload) in Frames::new(body).map_while(Result::ok) {
         if let Ok(verified) = FrameHeader::decode_verified(&body[offset..]) {
-            assert_eq!(verified, (frame, payload), "both frame decoders agree");
+            assert_eq!(verified, (frame, payload), "both frame decoders must return the same frame");
         }
         builder.add(&frame, payload);
     }

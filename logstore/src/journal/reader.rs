@@ -90,13 +90,14 @@ impl ReadPlan {
     }
 
     fn add(&mut self, state: &State, index: LogIndex, location: Location) {
-        let position = location.position().expect("an unsynced entry is always cached");
+        let position =
+            location.position().expect("an entry that is not cached must already be synced to a journal file");
         if self.files.iter().all(|(number, _)| *number != position.file) {
             let file = state
                 .files
                 .used
                 .get(&position.file)
-                .expect("a journal file with unpurged entries is in the list of used files");
+                .expect("a journal file with unpurged entries must be in the list of used files");
             self.files.push((position.file, file.file.clone()));
         }
         self.places.push((index, position, location));

@@ -127,9 +127,10 @@ impl<'a> Verifier<'a> {
                 self.counts.body_bytes += record.body.len() as u64;
                 let hash = filter::id_hash(record.conversation, record.sender, record.client_msg_id);
                 if !self.segment.id_filter_matches(item, hash, self.row)? {
-                    return Err(self
-                        .segment
-                        .corruption(Section::IdFilter, "the filter rejects a message id that is in the segment"));
+                    return Err(self.segment.corruption(
+                        Section::IdFilter,
+                        "the id filter wrongly rejects a message id that is in the segment",
+                    ));
                 }
             }
         }

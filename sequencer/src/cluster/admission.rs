@@ -95,7 +95,9 @@ fn readmit(map: &ClusterMap, record: &NodeRecord, call: &JoinCall, health: &Heal
         return postpone(format!("node {node} is still running at {}: stop it first", record.address));
     }
     let Some(generation) = record.generation.checked_add(u32::from(!is_planted(Plant::ReuseReplicaId))) else {
-        return refuse(format!("node {node} has joined too often: remove it, and add a node with a new number"));
+        return refuse(format!(
+            "node {node} has reached the limit on rejoining: remove it, and add a node with a new number"
+        ));
     };
     let next = with_record(map, joining_record(node, generation, call));
     match health.check_quorums(map, &next) {

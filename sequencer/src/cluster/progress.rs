@@ -59,7 +59,7 @@ impl fmt::Display for ChangeStage {
         match self {
             ChangeStage::AwaitingReplacement => f.write_str("waiting for the replacement to join"),
             ChangeStage::CatchingUp(node) => write!(f, "copying the shards to node {node}"),
-            ChangeStage::ChangingMembers => f.write_str("changing the members of the shards"),
+            ChangeStage::ChangingMembers => f.write_str("changing the members of the shards' Raft groups"),
             ChangeStage::Draining => f.write_str("moving leaderships and clients away"),
             ChangeStage::Retiring => f.write_str("retiring the replicas"),
             ChangeStage::Active => f.write_str("in service"),

@@ -41,7 +41,7 @@ layouts! {
         } if *members_max == 0 && link.is_none();
         51 => GroupChange {
             group, actor, request, checked_upto, heir, add, remove,
-            members_max: NonDefaultFormat("a member limit above 0"), link: ImpliedValue(None),
+            members_max: NonDefaultFormat("a nonzero `members_max` field"), link: ImpliedValue(None),
         } if link.is_none();
         80 => GroupChange { group, actor, request, checked_upto, heir, add, remove, members_max, link: AlwaysSome };
     }

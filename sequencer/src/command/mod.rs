@@ -296,7 +296,7 @@ layouts! {
         1 => Command::Send(send: SendFormatPlaceholder);
         2 => Command::Init { history, incarnation, table_epoch, table };
         3 => Command::ClaimName { request, name, seed, looks: ImpliedValue(Vec::new()) } if looks.is_empty();
-        18 => Command::ClaimName { request, name, seed, looks: NonDefaultFormat("at least one confusable skeleton of the account name") };
+        18 => Command::ClaimName { request, name, seed, looks: NonDefaultFormat("at least one look-alike name") };
         4 => Command::OpenSession { user, session, refresh_hash, expires, password: ImpliedValue(None) }
             if password.is_none();
         17 => Command::OpenSession { user, session, refresh_hash, expires, password: AlwaysSome };

@@ -182,7 +182,7 @@ fn read_node(bytes: &mut &[u8]) -> Option<(u64, BasicNode)> {
 /// The membership of a group whose only voter is `node`.
 pub(crate) fn single_voter_membership(node: NodeId) -> RaftMembership {
     let members = RaftMembership::new(vec![BTreeSet::from([node.0])], BTreeMap::from([(node.0, BasicNode::default())]));
-    members.expect("the only voter is in the node list")
+    members.expect("a single-voter membership is valid, because its voter is in the node list")
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ impl Group {
     /// Transfers leadership and waits until `to` leads. On failure, returns the reason.
     pub(crate) async fn hand_over(&self, to: NodeId) -> Result<(), String> {
         if self.should_not_lead(to) {
-            return Err(format!("node {to} takes no leadership, because it is draining or unhealthy"));
+            return Err(format!("node {to} cannot become leader, because it is draining or unhealthy"));
         }
         self.transfer_leadership(to).await
     }

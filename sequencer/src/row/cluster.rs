@@ -140,7 +140,7 @@ layouts! {
 }
 
 layouts! {
-    MediaDisposition, unknown "a known disposition of media files";
+    MediaDisposition, unknown "a known choice of what happens to a node's media files";
     since FIFTH {
         0 => MediaDisposition::Undecided;
         1 => MediaDisposition::NoFiles;
@@ -150,7 +150,7 @@ layouts! {
 }
 
 layouts! {
-    Successor, unknown "a known kind of successor";
+    Successor, unknown "a known kind of successor for a replaced node";
     since FIFTH {
         0 => Successor::Nobody;
         1 => Successor::Awaited;

@@ -105,7 +105,9 @@ pub(super) async fn handle_admission(
     FormatLevelHeaders::read_and_validate(us.level().get(), request.metadata())?;
     let (who, former_key) = decode_admission_request(request.get_ref())
         .map_err(|_| Status::invalid_argument("cannot decode the join request"))?;
-    let use_bootstrap_call = || Status::unimplemented("this join request belongs to the cluster's bootstrap");
+    let use_bootstrap_call = || {
+        Status::unimplemented("this node is one of the cluster's initial nodes, so it must use the bootstrap join call")
+    };
     let peers = us.peers().current();
     if peers.version == 0 && peers.nodes.iter().any(|founder| founder.key == who.key) {
         return Err(use_bootstrap_call());

@@ -67,7 +67,7 @@ impl Register {
             return Ok(false);
         }
         if self.is_complete() {
-            let what = "the cluster already has all of its nodes";
+            let what = "the cluster already has all of its initial nodes";
             return Err(format!("{what} ({}): to add a node, first run `skein cluster upgrade`", self.wanted));
         }
         if let Some(there) = self.nodes.iter().find(|one| one.address == who.address) {

@@ -90,7 +90,11 @@ impl RpcClient {
             }
             match permanent_refusal(way, &status).await {
                 Some(what) if is_confirmed && status.code() != Code::PermissionDenied => {
-                    tracing::warn!(node = way.peer.node.0, what, "another process answers at a node's address");
+                    tracing::warn!(
+                        node = way.peer.node.0,
+                        what,
+                        "a process other than the expected node answers at that node's address"
+                    );
                 }
                 Some(what) => return Err(Error::NotOneOfThem { node: way.peer.node, what }),
                 None => {}

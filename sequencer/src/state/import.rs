@@ -198,7 +198,10 @@ impl ShardState {
             }
             self.put_member(conversation, user, MemberRow { changed_at: index, ..row });
         }
-        let row = self.conversations.get_mut(&conversation).expect("the conversation's import is in progress");
+        let row = self
+            .conversations
+            .get_mut(&conversation)
+            .expect("the conversation row exists, because its import is in progress");
         if let Some(group) = &mut row.group {
             group.member_count = count;
         }
@@ -295,7 +298,10 @@ impl ShardState {
         if !self.is_import_in_progress(conversation, import)? {
             return Ok(());
         }
-        let row = self.conversations.get_mut(&conversation).expect("the conversation's import is in progress");
+        let row = self
+            .conversations
+            .get_mut(&conversation)
+            .expect("the conversation row exists, because its import is in progress");
         let members = row.group.as_ref().map_or(0, |group| group.member_count);
         // An empty conversation has no record to take its last timestamp from, so use the timestamp in the import
         // command.

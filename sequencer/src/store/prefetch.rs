@@ -131,7 +131,7 @@ impl Prefetch {
             self.begun += 1;
             let mut missing = Vec::new();
             for key in &entry.keys {
-                let pin = self.pins.get_mut(key).expect("every key of a queued entry is pinned");
+                let pin = self.pins.get_mut(key).expect("every key of a queued entry must be pinned in memory");
                 if !pin.asked {
                     pin.asked = true;
                     missing.push(key.clone());
@@ -184,7 +184,8 @@ impl Prefetch {
     /// Unpins the rows of the entries up to `index`, which have now been applied, so that those rows may be evicted.
     pub fn applied(&mut self, index: LogIndex, state: &mut ShardState) {
         while self.entries.front().is_some_and(|first| first.index <= index) {
-            let entry = self.entries.pop_front().expect("the front entry was just checked");
+            let entry =
+                self.entries.pop_front().expect("the queue is not empty, because its first entry was just read");
             self.begun = self.begun.saturating_sub(1);
             self.unpin(entry, state);
         }
@@ -194,7 +195,7 @@ impl Prefetch {
     /// for them.
     pub fn truncate(&mut self, index: LogIndex, state: &mut ShardState) {
         while self.entries.back().is_some_and(|last| last.index >= index) {
-            let entry = self.entries.pop_back().expect("the back entry was just checked");
+            let entry = self.entries.pop_back().expect("the queue is not empty, because its last entry was just read");
             self.begun = self.begun.min(self.entries.len());
             self.unpin(entry, state);
         }
@@ -239,7 +240,7 @@ impl Prefetch {
 
     fn unpin(&mut self, entry: PendingEntry, state: &mut ShardState) {
         for key in entry.keys {
-            let pin = self.pins.get_mut(&key).expect("every key of a queued entry is pinned");
+            let pin = self.pins.get_mut(&key).expect("every key of a queued entry must be pinned in memory");
             pin.entries -= 1;
             if pin.entries == 0 {
                 self.pinned_bytes -= PIN_OVERHEAD_BYTES + pin.held.unwrap_or(0);

@@ -79,7 +79,10 @@ fn confirmation_counts(
 ) -> Result<ConfirmedPage, RequestError> {
     let member_count = visible_member_count(state, reader, group)?;
     if state.member(group, reader).is_none_or(|row| row.role == Role::Member) {
-        return Err(RequestError::new(Code::NotAllowed, "only the owner and admins can see who has confirmed"));
+        return Err(RequestError::new(
+            Code::NotAllowed,
+            "only the owner and admins can see who has confirmed the announcement",
+        ));
     }
     let settings = state.conversation(group).and_then(|row| row.settings.as_deref());
     let (seq, confirmed) = settings.map_or((SeqId(0), 0), |settings| (settings.announced, settings.confirmed));

@@ -39,7 +39,7 @@ impl Groups {
         if until <= self.core.clock.now() || uses == 0 {
             return Err(RequestError::new(
                 Code::BadField,
-                "a link must expire in the future and allow at least one use",
+                "a join link must expire in the future and allow at least one use",
             ));
         }
         let secret: [u8; 16] = rand::random();

@@ -84,7 +84,7 @@ pub(super) fn validate_account(core: &Core, name: &str, phc: &str) -> Result<Str
 fn name_shard_index(core: &Core, claimed: &str) -> usize {
     let id = core.shard_of(name_home(claimed)).id();
     let position = core.sequencer.shards().iter().position(|shard| shard.id() == id);
-    position.expect("shard_of returns one of shards()")
+    position.expect("shard_of must return one of shards()")
 }
 
 /// Imports the accounts whose names are stored on one shard: reserves the names, and waits until the accounts exist.

@@ -120,7 +120,7 @@ fn check_name(name: &str) -> Result<(), String> {
         }
         () if name.chars().any(is_control) => Err("must not contain control characters or line breaks".into()),
         () if !has_safe_bidi_controls(name) => {
-            Err("must not override the text direction, or leave a change of direction open".into())
+            Err("must not override the text direction, or contain an unclosed Unicode direction control".into())
         }
         () => Ok(()),
     }

@@ -73,7 +73,7 @@ impl Media {
     pub fn keep_by(self: &Arc<Self>, policy: MediaPolicy) {
         let every = policy.sweep_every;
         if self.policy.set(policy).is_err() {
-            return tracing::warn!("media storage is already set up");
+            return tracing::warn!("media storage is already set up; ignoring the second setup");
         }
         tokio::spawn(sweep::run_periodic_sweeps(Arc::downgrade(self), every));
     }

@@ -118,7 +118,7 @@ impl Receipts {
 
     pub(in crate::service) fn forward_receipts_to(&self, tails: Arc<Tails>) {
         if self.inner.tails.set(tails).is_err() {
-            tracing::warn!("receipt forwarding is already set up");
+            tracing::warn!("receipt forwarding is already set up; ignoring the second setup");
         }
     }
 
@@ -275,7 +275,7 @@ impl ReceiptsInner {
 
     fn buffer_of(&self, shard: ShardId) -> &CursorBuffer {
         let found = self.buffers.iter().find(|(id, _)| *id == shard);
-        &found.expect("every local shard has a cursor buffer").1
+        &found.expect("every local shard must have a buffer of receipt cursors").1
     }
 
     async fn flush(&self) {

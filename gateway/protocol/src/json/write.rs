@@ -141,7 +141,7 @@ impl ValueType {
             Kind::Bytes => ValueType::Bytes(Form::of(field)),
             Kind::Message(inner) => {
                 let index = all.iter().position(|message| *message == inner);
-                ValueType::Message(index.expect("every nested message type is in the list"))
+                ValueType::Message(index.expect("every nested message type must be in the list of message types"))
             }
             _ => unreachable!("unsupported type of protocol field {}", field.full_name()),
         }

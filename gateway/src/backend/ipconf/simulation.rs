@@ -138,7 +138,7 @@ fn the_load_stays_even_through_a_cold_start_a_crash_and_a_restart() {
 
     simulation.current[0] = Some(0);
     simulation.step(0);
-    assert_eq!(simulation.run(240).swings(), 0, "the restarted gateway overshoots");
+    assert_eq!(simulation.run(240).swings(), 0, "the restarted gateway's load must not overshoot");
     simulation.run(60).assert_even_and_steady("from four minutes after its restart");
 }
 

@@ -247,8 +247,15 @@ impl RequestHandler {
             };
             (answers, room)
         });
-        let failed =
-            || (vec![refusal_response(&RequestError::new(Code::Internal, "the core node failed to subscribe"))], None);
+        let failed = || {
+            (
+                vec![refusal_response(&RequestError::new(
+                    Code::Internal,
+                    "the core node failed to set up the subscription",
+                ))],
+                None,
+            )
+        };
         Ok(announcing.map(move |answered| answered.unwrap_or_else(|_| failed())).boxed())
     }
 }

@@ -181,7 +181,10 @@ fn set_interest(
         Some(())
     });
     if changed.flatten().is_none() {
-        return Err(RequestError::new(Code::BadState, "this connection is not attached, so it receives no pushes"));
+        return Err(RequestError::new(
+            Code::BadState,
+            "this connection is not attached (subscribed to live messages), so it receives no pushes",
+        ));
     }
     let reply = encode(&proto::SetInterestReply {});
     connection.reply(header.operation, header.request_id, |out| out.extend_from_slice(&reply));

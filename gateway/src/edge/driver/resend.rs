@@ -336,7 +336,7 @@ impl<T: Request> Resends<T> {
 
 impl<T> OpenRequest<T> {
     fn store_messages(&mut self, messages: Vec<Outgoing>) {
-        debug_assert_eq!(messages.len(), self.count, "a resent request has the same number of messages");
+        debug_assert_eq!(messages.len(), self.count, "a resent request must have as many messages as the original");
         if self.outcomes.is_empty() {
             self.outcomes = vec![None; messages.len()];
             self.messages = messages;
@@ -395,7 +395,7 @@ fn record_final_outcome<T>(
     todo: &mut Actions<T>,
 ) {
     let Some(open) = requests.get_mut(&at.0) else { return };
-    debug_assert!(open.outcomes[at.1].is_none(), "a message gets a final outcome only once");
+    debug_assert!(open.outcomes[at.1].is_none(), "a message must get its final outcome only once");
     open.outcomes[at.1] = Some(outcome);
     open.missing -= 1;
     if open.missing == 0

@@ -167,7 +167,8 @@ impl ConnectionSendState {
 
 impl Request for PendingSend {
     fn messages(&self) -> Vec<Outgoing> {
-        let request = parse_send_body(&self.body, usize::MAX).expect("the body was already parsed successfully");
+        let request =
+            parse_send_body(&self.body, usize::MAX).expect("parsing cannot fail, because this body was parsed before");
         let is_refused = |position| self.refused.iter().any(|(at, _)| *at == position);
         let messages = request.messages.into_iter().enumerate();
         messages.filter(|(position, _)| !is_refused(*position)).map(|(_, message)| message).collect()

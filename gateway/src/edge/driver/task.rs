@@ -404,7 +404,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
             }
             Operation::RenewToken => {
                 let (gateway, connection) = (self.gateway.clone(), self.connection.clone());
-                let expires = self.machine.token_expiry().expect("token.renew is admitted only after hello");
+                let expires = self
+                    .machine
+                    .token_expiry()
+                    .expect("the connection has a token, because token.renew is accepted only after hello");
                 let renewal = Renewal { gateway, connection, caller: self.machine.caller(), expires };
                 self.greeting = Some(Box::pin(renewal.answer(header, body)));
                 Ok(())

@@ -74,9 +74,9 @@ pub(super) fn openapi_path_item(refused: impl Fn(Code) -> Json) -> Json {
         "type": "object",
         "required": ["tcp", "websocket", "zone", "healthy"],
         "properties": {
-            "tcp": text("The `host:port` of the client port; empty: none"),
-            "websocket": text("The URL of the WebSocket; empty: none"),
-            "zone": text("The gateway's zone; empty: none"),
+            "tcp": text("The `host:port` of the client port, or empty if there is none"),
+            "websocket": text("The URL of the WebSocket, or empty if there is none"),
+            "zone": text("The gateway's zone, or empty if it has none"),
             "healthy": {"type": "boolean", "description": "False if it is overloaded, full or cannot store messages"},
         },
     });
@@ -88,7 +88,7 @@ pub(super) fn openapi_path_item(refused: impl Fn(Code) -> Json) -> Json {
     json!({"get": {
         "operationId": "ipconf",
         "tags": ["ipconf"],
-        "description": "For anybody. Lists the gateways to connect to, best first.",
+        "description": "Needs no authentication. Lists the gateways to connect to, best first.",
         "parameters": [{"name": "zone", "in": "query", "description": "The zone to prefer", "schema": {"type": "string"}}],
         "security": [],
         "responses": {

@@ -111,7 +111,7 @@ impl StateRow for RelationRow {
             1 => Peer::Asked,
             2 => Peer::Known,
             3 => Peer::Unknown,
-            _ => return f.expected("a known peer status"),
+            _ => return f.expected("a known status of the relation between two users"),
         };
         Ok(RelationRow { peer })
     }

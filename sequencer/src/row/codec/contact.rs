@@ -129,7 +129,7 @@ layouts! {
 }
 
 layouts! {
-    WhoMayWrite, unknown "a known write policy";
+    WhoMayWrite, unknown "a known setting for who may message the user";
     since FIRST {
         0 => WhoMayWrite::Everyone;
         1 => WhoMayWrite::Friends;

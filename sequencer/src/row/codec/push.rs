@@ -14,7 +14,7 @@ impl StateRow for PushTokensRow {
 
     fn read(f: &mut Fields<'_>) -> Result<PushTokensRow, Malformed> {
         let row = PushTokensRow(f.field()?);
-        if row.0.len() <= PushTokensRow::MAX { Ok(row) } else { f.expected("a token count within the limit") }
+        if row.0.len() <= PushTokensRow::MAX { Ok(row) } else { f.expected("a number of push tokens within the limit") }
     }
 }
 

@@ -215,7 +215,7 @@ impl StateRow for OwnRow {
         let begun = f.list(24, |f| Ok(Begun { of: ConversationId(f.u128()?), at: LogIndex(f.u64()?) }))?;
         match Unfinished::of(begun) {
             Some(unfinished) => self.unfinished = unfinished,
-            None => return f.expected("conversations in ascending order"),
+            None => return f.expected("a list of conversations in ascending order of id"),
         }
         if f.bool()? {
             self.read_version_2_fields(f)?;

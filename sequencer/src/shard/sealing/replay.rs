@@ -125,7 +125,10 @@ impl ReplayedShard {
         if self.entries.after() == self.last.index {
             Ok(self.last)
         } else {
-            Err(Error::Rows { shard: self.core.shard(), what: "the shard did not accept the Seal command".into() })
+            Err(Error::Rows {
+                shard: self.core.shard(),
+                what: "the shard did not accept the Seal command, which writes its log to a segment".into(),
+            })
         }
     }
 

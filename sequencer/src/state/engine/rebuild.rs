@@ -211,7 +211,7 @@ impl Rebuild {
             (Key::Uploads(user), Row::Uploads(row)) => {
                 state.uploads.insert_into_base(user, row);
             }
-            (key, row) => unreachable!("a row's type matches its key: {key:?}, {row:?}"),
+            (key, row) => unreachable!("a row's type must match its key: {key:?}, {row:?}"),
         }
     }
 

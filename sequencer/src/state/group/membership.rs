@@ -250,7 +250,10 @@ impl ShardState {
         ordinal: Ordinal,
         out: &Applied,
     ) {
-        let row = self.members.get_mut(&(group, user)).expect("only active members are removed");
+        let row = self
+            .members
+            .get_mut(&(group, user))
+            .expect("the member row exists, because only active members can be removed");
         if let Some(interval) = row.intervals.last_mut() {
             interval.end = Some(seq.next());
         }

@@ -298,8 +298,10 @@ fn encode_header(head: &FileHeader, generation: u64, shard: ShardId) -> [u8; HEA
 /// Decodes a file header. Returns `Ok(None)` if the header fails verification.
 fn decode_header(bytes: &[u8; HEADER_BYTES], shard: ShardId) -> Result<Option<FileHeader>, OpenStoreError> {
     let Some(head) = verify_checksum(bytes, 0).filter(|head| head[..8] == MAGIC) else { return Ok(None) };
-    let u64_at = |at: usize| u64::from_le_bytes(*head[at..].first_chunk().expect("the offset is inside the header"));
-    let version = u32::from_le_bytes(*head[8..].first_chunk().expect("the offset is inside the header"));
+    let u64_at = |at: usize| {
+        u64::from_le_bytes(*head[at..].first_chunk().expect("the field's offset must lie inside the header"))
+    };
+    let version = u32::from_le_bytes(*head[8..].first_chunk().expect("the field's offset must lie inside the header"));
     if version != VERSION {
         return Err(OpenStoreError::Newer { found: version, known: VERSION });
     }
@@ -307,7 +309,7 @@ fn decode_header(bytes: &[u8; HEADER_BYTES], shard: ShardId) -> Result<Option<Fi
     if found != shard.0 {
         return Err(OpenStoreError::Damaged(format!("the file belongs to shard {found}")));
     }
-    let first = *head[PAGE_ZERO_OFFSET..].first_chunk().expect("the offset is inside the header");
+    let first = *head[PAGE_ZERO_OFFSET..].first_chunk().expect("the field's offset must lie inside the header");
     let (generation, length) = (u64_at(16), u64_at(24));
     Ok(Some(FileHeader { generation, length, first, changed: false, file_bytes: 0, failed: false }))
 }

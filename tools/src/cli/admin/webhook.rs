@@ -143,7 +143,9 @@ async fn set_webhook(args: SetArgs, globals: &Globals) -> Result<Vec<Webhook>, F
         // Let the server decide whether a secret is required: only it knows whether the webhook already exists, in
         // which case the webhook keeps its secret.
         Err(Error::Refused(refusal)) if !args.secret_stdin && refusal.message.contains("no secret") => {
-            Err(Failure::Refused(anyhow::anyhow!("{refusal}; a new webhook needs one: pipe it in with --secret-stdin")))
+            Err(Failure::Refused(anyhow::anyhow!(
+                "{refusal}; a new webhook needs a secret: pipe it in with --secret-stdin"
+            )))
         }
         result => Ok(result?),
     }

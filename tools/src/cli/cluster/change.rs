@@ -176,7 +176,10 @@ pub async fn run(request: Request, globals: &Globals, printer: &mut Printer) -> 
     let last = request.wait(connection, &accepted, globals).await?;
     printer.one(&ChangeRow::from(&last))?;
     if !has_reached_goal(request.action, &accepted, &last) {
-        return Err(Failure::Refused(anyhow!("the change of node {} was cancelled before it was complete", last.node)));
+        return Err(Failure::Refused(anyhow!(
+            "the membership change for node {} was cancelled before it was complete",
+            last.node
+        )));
     }
     Ok(())
 }

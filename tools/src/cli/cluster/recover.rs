@@ -102,8 +102,8 @@ fn describe_consequences(node: NodeId, report: &SurvivorReport) -> String {
     let mut lines = vec![
         format!("A recovery makes node {node} the only node of a new cluster. It cannot be undone."),
         format!(
-            "- Whatever was written after a shard's last entry above (the earliest is of {oldest}) is lost, even if it \
-             was acknowledged: messages, accounts, and also password changes, sign-outs, blocks and erasures."
+            "- Whatever was written after a shard's last entry above (the earliest is from {oldest}) is lost, even if \
+             it was acknowledged: messages, accounts, and also password changes, sign-outs, blocks and erasures."
         ),
         "- Every device must discard its local copy and sync again.".to_owned(),
         "- No other node can return with its data. Media files in other nodes' directories are lost unless you copy \

@@ -97,7 +97,7 @@ pub fn run(args: &Args, printer: &mut Printer) -> Outcome {
     };
     let mut rows: Vec<_> = args.nodes().map(node_row).collect();
     rows.push(row(GATEWAY, format!("{} on each standalone gateway, if any", args.installed_dir(GATEWAY))));
-    rows.push(row("ca", "a safe place off the nodes; clients need only ca.pem".into()));
+    rows.push(row("ca", "a safe place that is not on any node; clients need only ca.pem".into()));
     printer.list(&rows)
 }
 
@@ -106,7 +106,7 @@ fn check_hosts(hosts: &[Host]) -> Result<(), Failure> {
         return Err(Failure::Usage(format!("--hosts names {} nodes; the maximum is {NODES_MAX}", hosts.len())));
     }
     match hosts.iter().enumerate().find(|(place, host)| hosts[..*place].contains(host)) {
-        Some((_, host)) => Err(Failure::Usage(format!("--hosts names {} twice; each node needs its own", host.0))),
+        Some((_, host)) => Err(Failure::Usage(format!("--hosts names {} twice; each node needs its own host", host.0))),
         None => Ok(()),
     }
 }

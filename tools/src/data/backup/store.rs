@@ -247,7 +247,7 @@ impl Store {
             )));
         }
         if bytes[end..] != *format!("blake3 {}\n", blake3::hash(&bytes[..end]).to_hex()).as_bytes() {
-            return Err(wrong("the file does not verify (damaged or truncated)"));
+            return Err(wrong("the file fails verification (damaged or truncated)"));
         }
         let save: Save = serde_json::from_slice(&bytes[..end]).map_err(|error| wrong(&error.to_string()))?;
         if save.save != number {

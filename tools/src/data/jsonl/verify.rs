@@ -235,7 +235,7 @@ impl Verifier {
             }
         }
         require(line.last_ordinal <= line.last_seq, || {
-            "the conversation has more countable messages than records (last_ordinal exceeds last_seq)".into()
+            "the conversation has a message count above its record count (last_ordinal exceeds last_seq)".into()
         })?;
         require(line.last_seq < u64::MAX, || "last_seq is too large".into())?;
         if let Some(keep) = &line.upkeep {
@@ -307,7 +307,7 @@ impl Verifier {
             .and_then(|id| self.heads.get(&id))
             .ok_or("found a line of edits and reactions before any conversation line")?;
         let follows = line.seq > self.last_changed && self.last_reactor.is_none();
-        require(follows, || format!("the changes of message {} are out of order", line.seq))?;
+        require(follows, || format!("the line of edits and reactions for message {} is out of order", line.seq))?;
         let within = line.seq <= head.last_seq && line.edits.last().is_none_or(|last| *last <= head.last_seq);
         require(within && line.clone().changed().is_sound(), || "invalid edits or reactions".into())?;
         self.last_changed = line.seq;
@@ -399,7 +399,7 @@ impl Verifier {
         let counted = ordinals.0 == current.ordinal;
         require(counted, || {
             format!(
-                "the ordinal (message count) on this line implies that {} countable messages precede it, expected {}",
+                "the ordinal (message count) on this line implies that {} messages precede it, expected {}",
                 ordinals.0, current.ordinal
             )
         })?;

@@ -44,7 +44,7 @@ impl Latency {
 
     /// Merges in another histogram.
     pub fn add(&mut self, other: &Latency) {
-        self.0.add(&other.0).expect("all latency histograms have the same bounds");
+        self.0.add(&other.0).expect("latency histograms can be added, because they all have the same bounds");
     }
 
     /// Exports (duration, count) pairs for another process to merge.

@@ -184,7 +184,10 @@ impl Cluster {
             // Nothing to do here: the blocked links change during a partition, so the caller sets them with
             // `set_partition`.
             FaultKind::Partition => {}
-            _ => anyhow::bail!("the fault {} has several steps", kind.name()),
+            _ => anyhow::bail!(
+                "the fault {} has several steps, so it cannot be injected or healed in one call",
+                kind.name()
+            ),
         }
         let holds = Instant::now();
         // The fault took effect when the process was killed, because it answers no requests from then on. The start
@@ -223,7 +226,10 @@ impl Cluster {
             FaultKind::Pause => self.node(replica)?.resume(),
             FaultKind::PauseGateway => self.gateway(replica)?.resume(),
             FaultKind::Partition => self.set_partition(replica, Cut::Nothing),
-            _ => anyhow::bail!("the fault {} has several steps", kind.name()),
+            _ => anyhow::bail!(
+                "the fault {} has several steps, so it cannot be injected or healed in one call",
+                kind.name()
+            ),
         }
     }
 
@@ -288,7 +294,8 @@ impl Cluster {
     /// Starts a new node on the spare machine, to replace the node at position `replica` in the test cluster. The
     /// replaced node keeps running, and its machine becomes the spare one.
     pub fn start_successor(&mut self, replica: Replica) -> anyhow::Result<()> {
-        let turnover = self.turnover.as_mut().context("the run has no spare machine")?;
+        let turnover =
+            self.turnover.as_mut().context("this torture run has no spare machine for membership changes")?;
         let position = self.nodes.get_mut(usize::from(replica.0) - 1).context("there is no such node")?;
         std::mem::swap(position, &mut turnover.spare);
         turnover.last_id.0 += 1;
@@ -318,7 +325,7 @@ impl Cluster {
     }
 
     fn turnover(&mut self) -> anyhow::Result<&mut Turnover> {
-        self.turnover.as_mut().context("the run has no spare machine")
+        self.turnover.as_mut().context("this torture run has no spare machine for membership changes")
     }
 
     /// Returns the node that currently fills the position `replica` in the test cluster.

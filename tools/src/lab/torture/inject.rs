@@ -173,7 +173,7 @@ impl Injector {
             FaultKind::Drain => self.drain_and_cancel(replica, process, lasts).await,
             FaultKind::LostDisk => self.replace_lost_disk(replica, chance).await,
             FaultKind::NewAddress => self.move_to_new_address(replica).await,
-            _ => anyhow::bail!("the fault {} is not a procedure", kind.name()),
+            _ => anyhow::bail!("the fault {} cannot be run as a multi-step procedure", kind.name()),
         }
     }
 }

@@ -87,7 +87,7 @@ impl Injector {
         let is_reached = &is_reached;
         self.retry(|| async move {
             let report = self.own_report(replica).await?;
-            ensure!(is_reached(&report), "the change has not come far enough: {report:?}");
+            ensure!(is_reached(&report), "the membership change has not reached the expected stage: {report:?}");
             Ok(())
         })
         .await

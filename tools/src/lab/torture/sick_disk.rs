@@ -42,7 +42,7 @@ impl Injector {
         let (end, is_checked) = (Instant::now() + lasts, !self.may_overlap);
         let has_reacted = move |node: &mut Node| {
             renew(node)?;
-            ensure!(Instant::now() >= end, "the fault has not lasted long enough");
+            ensure!(Instant::now() >= end, "the disk fault has not reached its planned end yet");
             if is_checked {
                 node.ensure_gauge(gauge, 1.0)?;
                 let led = node.led_shards()?;

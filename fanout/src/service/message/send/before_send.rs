@@ -29,7 +29,7 @@ impl Sender {
     /// Installs the pre-send hook. Only the first call has an effect.
     pub(in crate::service) fn ask_first(&self, before: BeforeSend) {
         if self.before.set(before).is_err() {
-            tracing::warn!("the pre-send hook is already set up");
+            tracing::warn!("the pre-send hook is already set up; ignoring the second setup");
         }
     }
 

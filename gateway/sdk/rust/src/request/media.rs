@@ -47,7 +47,8 @@ impl Connection {
 }
 
 fn signed_request_from_wire(request: Option<proto::SignedRequest>) -> Result<SignedRequest, Error> {
-    let request = request.ok_or_else(|| Error::Protocol("the response has no signed request".into()))?;
+    let request = request
+        .ok_or_else(|| Error::Protocol("the response has no signed HTTP request for the file transfer".into()))?;
     let method = match &request.method[..] {
         "PUT" => "PUT",
         "GET" => "GET",

@@ -31,9 +31,10 @@ pub(super) async fn disposition(
     give_up: bool,
 ) -> Result<MediaDisposition, RequestError> {
     match (heir, give_up) {
-        (Some(_), true) => {
-            Err(RequestError::new(Code::BadField, "media files cannot both have an heir and be given up"))
-        }
+        (Some(_), true) => Err(RequestError::new(
+            Code::BadField,
+            "either name a node to take over the media files, or give them up, but not both",
+        )),
         (Some(heir), false) => require_copies(core, node, heir).await.map(|()| MediaDisposition::Heir(heir)),
         (None, true) => Ok(MediaDisposition::GivenUp),
         // All nodes use the same kind of store, so a node that does not answer has no directory either.

@@ -29,7 +29,7 @@ pub(crate) fn install_recorder() -> PrometheusHandle {
 fn build() -> PrometheusHandle {
     let seconds = Matcher::Suffix("_seconds".into());
     let builder = PrometheusBuilder::new().set_buckets_for_metric(seconds, &SECONDS_BUCKETS);
-    let recorder = builder.expect("the list of histogram buckets is not empty").build_recorder();
+    let recorder = builder.expect("the list of histogram buckets must not be empty").build_recorder();
     let handle = recorder.handle();
     // If the process already has another metrics recorder, that recorder stays installed and `/metrics` is empty.
     if metrics::set_global_recorder(recorder).is_err() {

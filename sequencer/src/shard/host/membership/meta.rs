@@ -94,7 +94,7 @@ impl Membership {
     pub(super) async fn found_map(&self, meta: &Shard) {
         while applied_map(meta).is_none() && !self.knows_of_a_map() {
             if let Err(error) = self.try_to_found_map(meta).await {
-                tracing::debug!(%error, "cannot found the meta shard yet; will retry");
+                tracing::debug!(%error, "cannot create the first cluster map in the meta shard yet; will retry");
             }
             runtime::sleep(RETRY_DELAY).await;
         }

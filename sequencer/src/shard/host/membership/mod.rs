@@ -111,7 +111,10 @@ impl Membership {
         };
         let replica = match opened {
             Ok(replica) => replica,
-            Err(error) => return tracing::error!(%error, "cannot open the meta shard; this node cannot change members"),
+            Err(error) => {
+                return tracing::error!(%error, "cannot open the meta shard; this node cannot change the cluster's \
+                    membership");
+            }
         };
         tokio::select! {
             biased;

@@ -93,7 +93,7 @@ async fn take_step(group: &Group, meta: &Shard) -> Result<bool, ChangeFailed> {
             return Ok(false);
         }
     }
-    tracing::debug!(shard = group.shard().0, ?step, "changed the members of a shard");
+    tracing::debug!(shard = group.shard().0, ?step, "changed the members of a shard's Raft group");
     Ok(true)
 }
 

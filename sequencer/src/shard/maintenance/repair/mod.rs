@@ -64,10 +64,11 @@ enum RepairError {
     NoIntactCopy,
     #[error("node {0} may have an intact copy, but does not respond")]
     Unreachable(NodeId),
-    #[error("node {0} has not written or compacted the same data yet")]
+    #[error("node {0} has not written or compacted the same data yet, so it has no copy of this segment")]
     PeerBehind(NodeId),
     #[error(
-        "node {0} has merged the segment with data that this node has not sealed yet; if this lasts, restart this node"
+        "node {0} has merged the segment with data that this node has not sealed yet (written to a segment); if this \
+         lasts, restart this node"
     )]
     PeerAhead(NodeId),
     #[error("the copy cannot be stored: {0}")]

@@ -227,7 +227,7 @@ fn read_removal_markers(segment: &Arc<Segment>) -> impl Iterator<Item = Result<R
         (Key::Trimmed(_, conversation), Row::Trimmed(before)) => Ok(RemovalTombstone::Trimmed(conversation, before)),
         (Key::Recalled(_, conversation, seq), Row::Recalled) => Ok(RemovalTombstone::Recalled(conversation, seq)),
         (Key::Erased(user), Row::Erased(erased)) => Ok(RemovalTombstone::Erased(user, erased.upto)),
-        (key, row) => unreachable!("a row's type matches its key: {key:?}, {row:?}"),
+        (key, row) => unreachable!("a row's type must match its key: {key:?}, {row:?}"),
     })
 }
 

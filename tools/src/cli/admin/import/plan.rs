@@ -92,7 +92,10 @@ impl<'a> ImportPlan<'a> {
 fn check_repetition(entry: &Entry, earlier: &Entry, is_same_account: bool) -> Result<(), String> {
     let (account, first) = (&entry.account, &earlier.account);
     if !is_same_account && !is_same_name(&account.name, &first.name) {
-        return Err(format!("the name looks like {:?} on line {}", first.name, earlier.line));
+        return Err(format!(
+            "the name looks like {:?} on line {}, so the two could be confused",
+            first.name, earlier.line
+        ));
     }
     let adds_password = !account.password_phc.is_empty() && account.password_phc != first.password_phc;
     if account.subject.is_empty() || adds_password {

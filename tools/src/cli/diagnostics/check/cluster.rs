@@ -21,7 +21,11 @@ pub(super) fn check_clock(node: &LocalNode) -> Finding {
     let last_written = lock_file.metadata().and_then(|file| file.modified()).ok().filter(|_| node.directory.is_some());
     if let Some(time) = last_written.filter(|time| *time > SystemTime::now() + FILE_TIME_TOLERANCE) {
         let behind = time.duration_since(SystemTime::now()).unwrap_or_default().as_secs();
-        return Finding::new("clock", Verdict::Failed, format!("it is {behind} s earlier than when the node last ran"));
+        return Finding::new(
+            "clock",
+            Verdict::Failed,
+            format!("the clock is {behind} s earlier than when the node last ran"),
+        );
     }
     match &node.cluster {
         Ok(cluster) => judge_clocks(cluster),

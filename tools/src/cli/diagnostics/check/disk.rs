@@ -30,7 +30,7 @@ pub(super) fn check_disk(node: &LocalNode) -> Vec<Finding> {
     let path = &node.config.data_dir;
     let (verdict, detail) = match directory {
         Ok(identity) if identity.dev != node.config.dev => {
-            (Verdict::Failed, "it was created with a different --dev setting".into())
+            (Verdict::Failed, "the data directory was created with a different --dev setting".into())
         }
         Ok(identity) => (Verdict::Ok, format!("node {} at format level {}", identity.node.0, identity.level.0)),
         Err(in_use @ DataDirError::InUse { .. }) => (Verdict::Ok, in_use.to_string()),

@@ -49,7 +49,9 @@ pub(super) fn check_ports(node: &LocalNode) -> Vec<Finding> {
 fn judge_bind_error(error: &io::Error, is_running: bool) -> (Verdict, String) {
     match error.kind() {
         ErrorKind::AddrInUse if is_running => (Verdict::Ok, "is in use, and the node is running".into()),
-        ErrorKind::AddrInUse => (Verdict::Failed, "is in use by another process, or for another key".into()),
+        ErrorKind::AddrInUse => {
+            (Verdict::Failed, "is in use by another process, or by another address in this configuration".into())
+        }
         // The node may have this capability although this command does not.
         ErrorKind::PermissionDenied => {
             (Verdict::Skipped, "needs CAP_NET_BIND_SERVICE, which the packaged systemd unit gives the node".into())
@@ -85,7 +87,8 @@ pub(super) fn check_advertised_addresses(config: &Config) -> Vec<Finding> {
         [("ipconf.tcp", &config.ipconf.tcp, config.listen), ("ipconf.websocket", &config.ipconf.websocket, config.http)]
     {
         if advertised.is_empty() && address.ip().is_unspecified() {
-            let detail = format!("{address} names no host, so other nodes leave it out of /v1/ipconf; set {key}");
+            let detail =
+                format!("{address} is a wildcard address, so other nodes leave it out of /v1/ipconf; set {key}");
             findings.push(Finding::new("ports", Verdict::Warning, detail));
         }
     }

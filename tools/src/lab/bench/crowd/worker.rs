@@ -256,7 +256,9 @@ impl Worker {
             let attach =
                 links.map(|(socket, server, hello)| scope.spawn(move || tls::attach(socket, server, config, hello)));
             let attaching: Vec<_> = attach.collect();
-            attaching.into_iter().try_for_each(|thread| thread.join().expect("the TLS attach thread does not panic"))
+            attaching
+                .into_iter()
+                .try_for_each(|thread| thread.join().expect("a thread that connects a TLS client panicked"))
         })?;
         self.now_ns = monotonic_ns();
         greeting.iter().try_for_each(|(at, ..)| self.mark_caught_up(*at))

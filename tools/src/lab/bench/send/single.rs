@@ -44,7 +44,7 @@ pub fn lone_send(server: SocketAddr, party: &Account, conversation: &Id) -> anyh
         let before = Instant::now();
         caller.wait_for_response(n + 2, |body| ack.read(body))?;
         if ack.seq_ids.contains(&0) {
-            bail!("a single send was refused: {:?}", ack.refusals);
+            bail!("the server refused a single-message send: {:?}", ack.refusals);
         }
         if n >= WARM_UP_SENDS {
             latency.record(before.elapsed().as_nanos() as u64);
