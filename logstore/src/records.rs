@@ -138,7 +138,7 @@ impl Records {
         self.generations().map(Unsealed::len).sum()
     }
 
-    /// Whether there are no unsealed records.
+    /// Whether all records have been written to segment files, so that none is left in this in-memory index.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -63,7 +63,7 @@ pub enum Section {
     Delta,
     /// The index of the record blocks.
     BlockIndex,
-    /// Filters over the message ids of each block of records.
+    /// Bloom filters over the message ids of each block of records.
     IdFilter,
     /// A table with one row for each conversation in the segment, which locates its records.
     Directory,

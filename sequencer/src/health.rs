@@ -14,7 +14,7 @@ pub struct NodeHealth {
     pub sync_time: Option<Duration>,
     /// The number of segments that are quarantined because they are suspected of corruption.
     pub corrupt_segments: u32,
-    /// The number of quarantined segments that an attempt has failed to repair.
+    /// The number of quarantined segments for which a repair was attempted and failed.
     pub unrepaired_segments: u32,
     /// Whether a scrub (a check of all stored files) is running or has been requested.
     pub is_scrubbing: bool,

@@ -21,7 +21,7 @@ pub enum Outcome {
     },
     /// The session was opened or renewed.
     Session,
-    /// The group exists; its creation record is at `seq`.
+    /// The group now exists. `seq` is the seq_id of the record that created it.
     Group {
         /// The seq_id of the record that describes the membership change.
         seq: SeqId,
@@ -106,7 +106,7 @@ pub enum Refusal {
     Importing,
     /// The conversation already has records, so nothing can be imported into it.
     NotEmpty,
-    /// The import step does not continue from the data imported so far, or belongs to another import.
+    /// The import command does not continue from the data imported so far, or belongs to another import.
     ImportMisfit,
     /// The member is muted. The message is not resent automatically: a later attempt is a new message.
     Muted,

@@ -95,7 +95,8 @@ impl From<Error> for RequestError {
                 RequestError::new(Code::Damaged, format!("a part of the log that holds {conversation} is damaged"))
             }
             error if error.is_damage() => RequestError::new(Code::Damaged, "a part of the log is damaged"),
-            // Paths and offsets are for the operator's log, not for clients.
+            // Hide the details, because file paths and offsets belong in the operator's log, not in a response to a
+            // client.
             _ => RequestError::new(Code::Internal, "internal server error"),
         }
     }

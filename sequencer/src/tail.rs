@@ -103,7 +103,7 @@ struct BufferedBatch {
 }
 
 impl Tail {
-    /// An empty tail that keeps at most `bytes_max`.
+    /// Creates an empty tail (the buffer of recently applied entries) that keeps at most `bytes_max` bytes.
     pub(crate) fn new(bytes_max: usize) -> Tail {
         let ring = Ring {
             batches: VecDeque::new(),

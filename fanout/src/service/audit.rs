@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 use super::{Core, catch_up};
 use crate::RequestError;
 
-/// How long a request waits for its entry to be stored.
+/// How long a request waits for its audit log entry to be stored.
 const STORE_WAIT: Duration = Duration::from_secs(1);
 /// The delay before an entry that could not be stored is proposed again.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -96,7 +96,8 @@ impl Audit {
 /// Proposes an audit entry, retrying until it is stored or can no longer be stored. Returns the metrics label for the
 /// result.
 async fn store(shard: &Arc<Shard>, command: Command) -> &'static str {
-    // The leader may run an older release, which must not be sent a command that it cannot decode.
+    // Check the format level first: the leader may run an older release, which must not be sent a command that it
+    // cannot decode.
     if shard.level() < Level::FIFTH {
         catch_up::catch_up(vec![shard]).await;
     }

@@ -60,8 +60,8 @@ pub(super) struct Fence {
     backlog_records: u64,
     /// The byte limit for the missed records of all conversations together.
     backlog_bytes: usize,
-    /// How often the shard's subscriptions had been reset when this subscription was made. The subscription ends when
-    /// that count changes.
+    /// The number of times that the shard's subscriptions had been reset when this subscription was made. The
+    /// subscription ends when that count changes.
     pub generation: Generation,
 }
 

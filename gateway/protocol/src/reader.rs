@@ -29,7 +29,7 @@ pub enum Field {
         /// The decoded 64-bit value.
         value: u64,
     },
-    /// Wire types 3 and 5, which the protocol does not use: skipped.
+    /// Protobuf wire types 3 and 5. The protocol does not use them, so such fields are skipped.
     Unused,
 }
 

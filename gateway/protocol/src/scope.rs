@@ -92,7 +92,7 @@ impl Scopes {
 /// Whether bots may request an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ForBots {
-    /// Allowed with any key.
+    /// A bot may use the operation with any API key, whatever the key's scopes.
     Always,
     /// Bots may request the operation with an API key that has this scope.
     With(Scope),

@@ -130,7 +130,8 @@ fn check_times(claims: &TokenClaims, now: TimeMs) -> Result<(), TokenError> {
     let now = now.0 / 1000;
     let begun = claims.iat.max(claims.nbf.unwrap_or(0)) <= now.saturating_add(CLOCK_SKEW_SECONDS_MAX);
     let over = now >= claims.exp.saturating_add(CLOCK_SKEW_SECONDS_MAX);
-    // `exp` must not overflow in milliseconds, and a token without an id could not be distinguished from another.
+    // Reject a token whose `exp` would overflow when converted to milliseconds. Also reject one without an id, because
+    // it could not be distinguished from other tokens.
     let sane = claims.exp <= u64::MAX / 1000 && !claims.jti.is_empty();
     if begun && !over && sane { Ok(()) } else { Err(TokenError) }
 }

@@ -32,7 +32,8 @@ impl IpConfConfig {
     /// Maximum length of an advertised address. It is limited because every process stores the addresses of all
     /// gateways.
     pub(crate) const ADDRESS_BYTES_MAX: usize = 256;
-    /// Maximum number of networks. Bounded because every request searches those of all gateways.
+    /// Maximum number of IP networks that one gateway may list. It is limited because every request for a gateway list
+    /// searches the networks of all gateways.
     pub(crate) const NETWORKS_MAX: usize = 32;
 
     /// Validates the section. The error names the invalid key.

@@ -169,7 +169,7 @@ impl SingleKeyLayer {
     /// Creates a configuration layer that overrides one key. The value is kept as text. `check_and_parse` later parses
     /// it as TOML, unless the key's default is a string.
     fn new(key: String, text: &str, origin: String) -> SingleKeyLayer {
-        // An environment file with Windows line endings leaves a CR on every value.
+        // Strip trailing CRs, because an environment file with Windows line endings leaves one on every value.
         SingleKeyLayer { key, value: Value::from(text.trim_end_matches('\r')), origin }
     }
 

@@ -437,8 +437,8 @@ impl Default for Config {
                 drop_within: Span(Duration::from_secs(24 * 3600)),
                 scrub_interval: Span(Duration::from_secs(24 * 3600)),
                 scrub_bytes_per_second: Size(16 << 20),
-                // Three eighths of this cache hold conversation rows of about 100 bytes each, enough for a million
-                // active conversations.
+                // Three eighths of this cache are used for conversation rows. At about 100 bytes each, that is enough
+                // for a million active conversations.
                 row_cache_bytes: Size(256 << 20),
                 block_cache_bytes: Size(256 << 20),
             },

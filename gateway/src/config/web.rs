@@ -28,7 +28,7 @@ impl fmt::Debug for WebFile {
     }
 }
 
-/// The default of the key `web`.
+/// The default value of the configuration key `web`.
 pub(super) fn is_served_by_default() -> bool {
     true
 }

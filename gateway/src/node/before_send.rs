@@ -61,7 +61,7 @@ fn open_webhook(asked: &BeforeSendConfig, clock: Arc<dyn Clock>) -> Result<Webho
     let bounds = Bounds {
         requests: REQUESTS_MAX,
         within: asked.deadline.0 + CONNECT_GRACE,
-        // No size limit is needed, because the size limits of the messages already bound the request.
+        // The request needs no size limit of its own, because the size limits of the messages already bound it.
         request_bytes: usize::MAX,
         answer_bytes: RESPONSE_BYTES_MAX,
     };

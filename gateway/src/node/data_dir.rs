@@ -130,7 +130,7 @@ pub enum DataDirError {
         /// The path of the directory that has no `node.toml`.
         path: PathBuf,
     },
-    /// The directory had to be empty, but is not.
+    /// The operation needs an empty directory, but this one is not empty.
     #[error("{path} is not empty: it holds {found}")]
     NotEmpty {
         /// The path of the directory that is not empty.

@@ -1,4 +1,5 @@
-//! Lists a process's gateway for `GET /v1/ipconf`, and keeps the process's directory of gateways up to date.
+//! Advertises this process's gateway in the responses to `GET /v1/ipconf`, and keeps the process's directory of all
+//! gateways up to date.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -9,8 +9,8 @@ use tokio::time::{Instant, sleep};
 use super::error::StartError;
 use crate::edge::http::Readiness;
 
-/// Interval between join requests. It bounds how long the nodes that joined a new cluster earlier keep waiting after
-/// the last node has joined.
+/// Interval between repeated join requests. The nodes of a new cluster wait until the last node has joined, and learn
+/// of that within this time.
 pub(super) const JOIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A join request, and the nodes to send it to.

@@ -116,7 +116,8 @@ pub fn inspect_files(config: &Config) -> Result<FileReport, StartError> {
 }
 
 fn check_keys_and_secrets(config: &Config) -> Result<Vec<PathBuf>, StartError> {
-    // A standalone gateway signs no tokens, so it needs no key files.
+    // Skip the key files in dev mode and on a standalone gateway. A standalone gateway signs no tokens, so it needs
+    // none.
     if config.dev || !config.has_role(RoleName::Core) {
         return Ok(Vec::new());
     }

@@ -24,7 +24,8 @@ pub fn peer_address_mismatch(config: &Config) -> Option<String> {
     describe_mismatch(config, &recorded.address).filter(|_| new_address(config).is_none())
 }
 
-/// The address that this node must announce to its peers, if its configuration contradicts the recorded one.
+/// The new address that this node must announce to its peers, if its configured address differs from the one that the
+/// cluster has recorded.
 pub(super) fn new_address(config: &Config) -> Option<String> {
     let recorded = recorded_address(config).filter(|recorded| recorded.level >= Level::FIFTH)?;
     describe_mismatch(config, &recorded.address)?;
@@ -52,7 +53,7 @@ pub(super) fn report(config: &Config) {
     }
 }
 
-/// What a cluster node's data directory says about its address.
+/// The address of a cluster node, as recorded in its data directory.
 struct RecordedAddress {
     address: String,
     has_peers: bool,

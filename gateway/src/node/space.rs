@@ -9,7 +9,7 @@ use crate::config::{Config, Size};
 pub(super) fn require_disk_space_for_new_node(config: &Config) -> Result<(), StartError> {
     let needed = config.journal.file_bytes.0.saturating_mul(1 + config.journal.reserve_files as u64);
     let Ok(disk) = rustix::fs::statvfs(&config.data_dir) else {
-        // If the file system does not report its free space, try anyway.
+        // If the file system does not report its free space, skip the check and let the node start.
         return Ok(());
     };
     let available = disk.f_bavail.saturating_mul(disk.f_frsize);

@@ -62,7 +62,7 @@ impl ReplicaId {
     }
 }
 
-/// The id of the node's replica of generation 0.
+/// The id of the node's original replica, which has generation 0.
 impl From<NodeId> for ReplicaId {
     fn from(node: NodeId) -> ReplicaId {
         ReplicaId::new(node, 0)

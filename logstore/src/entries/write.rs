@@ -11,7 +11,7 @@ use super::{
 use crate::Entry;
 use crate::id::LogIndex;
 
-/// The same compression level as segments.
+/// The zstd compression level, which is the same as for segment files.
 const ZSTD_LEVEL: i32 = 1;
 
 /// A file of entries that is being written.

@@ -89,7 +89,7 @@ fn list_entry_names(dir: &Path, is_wanted: impl Fn(fs::FileType) -> bool) -> io:
 }
 
 fn sync_directory(dir: &Path) -> io::Result<()> {
-    // The parent of a relative path with one component is "".
+    // For a relative path with one component, the parent is "", so use the current directory instead.
     let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
     File::open(dir)?.sync_all()
 }
@@ -123,7 +123,8 @@ impl DataFile for RealFile {
 
     fn allocate(&self, len: u64) -> io::Result<()> {
         match rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::empty(), 0, len) {
-            // Not every file system supports `fallocate`. The caller fills the file with zeros afterwards in any case.
+            // Ignore this error, because not every file system supports `fallocate`. The caller fills the file with
+            // zeros afterwards in any case.
             Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
             result => Ok(result?),
         }

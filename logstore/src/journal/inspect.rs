@@ -49,7 +49,7 @@ pub struct JournalFile {
 /// The role of a file in the journal directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JournalFileRole {
-    /// The file contains blocks.
+    /// The journal file has been written to: it contains blocks.
     Used,
     /// The file is prepared but not yet in use.
     Ready,

@@ -51,7 +51,7 @@ pub(crate) struct Files {
     pub unsynced_names: bool,
     /// Whether a job that prepares files is running.
     pub preparing: bool,
-    /// Whether recycled files must be zeroed before reuse.
+    /// Whether recycled journal files must be overwritten with zeros before reuse.
     pub zeroes: bool,
     /// For the journal file that is currently being recycled or removed: the lowest file number whose data may still be
     /// in it. 0 if there is none.

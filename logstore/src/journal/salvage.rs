@@ -99,7 +99,7 @@ struct Salvage {
 enum LogContinuity {
     #[default]
     Whole,
-    /// Entries may have been lost after the shard's last known entry.
+    /// The shard's log may have lost entries that came after its last known entry.
     Doubted,
     /// Entries were lost, so the shard's log ends here.
     Cut,

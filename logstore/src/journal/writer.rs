@@ -386,8 +386,8 @@ impl Writer {
             }
             self.shared.files_changed.wait(&mut state);
         }
-        // All spare journal files were used up while the background executor was busy, and no job is preparing one. So
-        // prepare a file on this thread.
+        // All spare journal files were used up while the background executor was busy, and no job is preparing another.
+        // So prepare a file on this thread.
         let number = reserve::allocate_file_number(&mut state.files);
         drop(state);
         reserve::prepare_file_blocking(&self.shared, number)
@@ -477,7 +477,7 @@ pub(crate) fn begin_file(ready: &ReadyFile, before: Position, checkpoint: &Check
     Ok(at.offset + bytes.len() as u32)
 }
 
-/// The injected bug: waiters are acknowledged before anything is written, and the write is then delayed.
+/// A deliberate bug for testing: acknowledges operations before anything is written, and then delays the write.
 #[cfg(feature = "plants")]
 fn acknowledge_before_sync(works: &mut [QueuedOperation]) {
     // The injected write delay. It must be longer than a cluster needs to commit an entry and reply to the client, even

@@ -172,8 +172,8 @@ impl<'a> SegmentBuilder<'a> {
 
     fn push_trimmed(&mut self, range: TrimmedRange) -> Result<()> {
         match &mut self.trimmed {
-            // Extend the previous range. The new range directly follows it, because the order of items has already been
-            // checked.
+            // Extend the previous range of trimmed records. The new range directly follows it, because the order of
+            // items has already been checked.
             Some(before) if before.conversation == range.conversation => {
                 (before.last, before.ordinal) = (range.last, range.ordinal);
                 (before.time, before.index) = (range.time, range.index);

@@ -22,7 +22,7 @@ const ITEMS_RESERVED_MAX: u64 = 64;
 /// Which end of the requested range a page starts from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PageEnd {
-    /// Start at the first seq and read forwards.
+    /// Start at the lowest seq_id and read forwards.
     Oldest,
     /// Start at the last seq and read backwards.
     Newest,

@@ -63,7 +63,7 @@ impl PagedSection {
         PagedSection::open_with_page_size(origin, placed, seed, PAGE_BYTES)
     }
 
-    /// Like `open`, with pages of `page_bytes`, at most 4 KiB.
+    /// Like `open`, but uses pages of `page_bytes`, which must be at most 4 KiB.
     pub(super) fn open_with_page_size(
         origin: &Arc<SegmentFile>,
         placed: SectionExtent,

@@ -46,7 +46,8 @@ impl Quarantine {
         std::mem::take(&mut self.0.lock().wanted)
     }
 
-    /// Supplies a copy of one of the wanted ranges, read from another replica's file with the same identity and length.
+    /// Supplies a copy of a byte range that could not be read locally. The copy comes from another replica's file with
+    /// the same content hash and length.
     pub fn supply_copy(&self, offset: u64, bytes: Bytes) {
         let copies = &mut self.0.lock().copies;
         if copies.len() == COPIES_MAX {

@@ -120,7 +120,7 @@ impl Segment {
         self.obsolete_path.get_or_init(|| path);
     }
 
-    /// The file's quarantine, which begins when a read fails.
+    /// The file's quarantine state. A file is quarantined (suspected of corruption) when a read from it fails.
     pub fn quarantine(&self) -> &Quarantine {
         &self.origin.quarantine
     }

@@ -46,7 +46,8 @@ pub enum SealedBody {
     /// The body's bytes. When read from a file, they share the buffer of the whole block, so copy them before keeping
     /// them for long.
     Kept(Bytes),
-    /// Recalled or erased. The header remains, so that retries still find their seq_id.
+    /// The body was recalled or erased. The record's header remains, so that a retry of the message still gets its
+    /// seq_id.
     Removed,
 }
 

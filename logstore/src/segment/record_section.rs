@@ -78,7 +78,7 @@ impl RecordSection {
         self.row.take()
     }
 
-    /// Adds a row to the directory.
+    /// Adds a conversation's row to the segment's directory of conversations.
     pub(super) fn push_row(&mut self, row: &DirectoryRow) -> Result<()> {
         if row.previous_segment >= self.span.first {
             let (conversation, previous) = (row.conversation, row.previous_segment);

@@ -176,7 +176,7 @@ impl SegmentSet {
         self.manifest.position(ordinal)
     }
 
-    /// The segment that contains the data of seal number `ordinal`.
+    /// The segment that contains the data written by the `Seal` command numbered `ordinal`.
     pub fn segment(&self, ordinal: SegmentOrdinal) -> Option<&Arc<Segment>> {
         let place = self.segments.partition_point(|segment| segment.span().last < ordinal);
         self.segments.get(place).filter(|segment| segment.span().contains(ordinal))

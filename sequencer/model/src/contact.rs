@@ -40,7 +40,7 @@ pub enum Friendship {
     /// Not friends, and no request is pending.
     #[default]
     Nothing,
-    /// This user has sent a request.
+    /// This user has sent a friend request.
     Asked,
     /// The other user has sent a request.
     Invited,

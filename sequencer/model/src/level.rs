@@ -17,7 +17,7 @@ impl Level {
     pub const THIRD: Level = Level(3);
     /// The format level that adds the backend API.
     pub const FOURTH: Level = Level(4);
-    /// The format level that adds cluster membership changes and the audit log.
+    /// The format level that adds the audit log, and changes to the cluster's set of nodes.
     pub const FIFTH: Level = Level(5);
     /// The highest format level that this build reads and writes.
     pub const NEWEST: Level = Level::FIFTH;

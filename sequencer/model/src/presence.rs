@@ -45,7 +45,7 @@ pub enum PresenceStatus {
 /// The type of a device. Limits on connected devices apply per class.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum DeviceClass {
-    /// Unspecified, or none of the others.
+    /// The device class is unspecified, or is not one of the other classes.
     #[default]
     Other,
     /// A phone.

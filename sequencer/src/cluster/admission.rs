@@ -17,11 +17,11 @@ use super::{ClusterMap, Health, NODES_MAX, NodeRecord, NodeState, placement};
 use crate::row::Successor;
 use crate::rpc::{JoinCall, JoinError};
 
-/// Maximum number of removed nodes that the map lists. It keeps the map within one log entry.
+/// Maximum number of removed nodes that the cluster map lists. The limit keeps the map small enough for one log entry.
 const REMOVED_NODES_MAX: usize = 2_000;
 /// Maximum length of an address: a DNS name, a colon and a port.
 const ADDRESS_BYTES_MAX: usize = 253 + 6;
-/// The highest node number. A replica id has 32 bits for it.
+/// The highest node number. A replica id stores the node number in 32 bits.
 const NODE_NUMBER_MAX: u64 = u32::MAX as u64;
 
 /// Returns the cluster map after the joining node is admitted. In that map, the node's record is the one that has the

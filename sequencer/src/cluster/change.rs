@@ -19,7 +19,7 @@ pub enum Change {
         /// The node.
         node: NodeId,
     },
-    /// Drains a node, and then takes it out of the cluster for good.
+    /// Drains a node, and then permanently removes it from the cluster.
     Remove {
         /// The node.
         node: NodeId,

@@ -1,4 +1,4 @@
-//! The next Raft membership change that brings a shard closer to the plan.
+//! Chooses the next Raft membership change (a step) that brings a shard closer to the replica placement plan.
 //!
 //! Invariants: the step depends only on the plan and the shard's membership, so any leader can continue where another
 //! stopped. A voter is demoted before it is removed. A node has one replica of a shard at a time, so its old replica
@@ -24,11 +24,12 @@ pub(crate) enum Move {
     AddLearner(ReplicaId),
     /// Changes the voters in one Raft joint consensus change, once the new voters have caught up.
     SetVoters(BTreeSet<ReplicaId>),
-    /// Reports that the shard has reached the plan.
+    /// Reports that the shard's Raft membership now matches the replica placement plan.
     Report,
 }
 
-/// The next step for `shard`, whose leader is `leader`.
+/// Returns the next membership change that brings `shard` closer to the replica placement plan. `leader` is the shard's
+/// leader.
 pub(crate) fn next_move(plan: &Plan, shard: ShardId, view: &MembershipView, leader: ReplicaId) -> Move {
     if !view.is_committed {
         return Move::Wait;

@@ -13,7 +13,7 @@ use super::{ClusterMap, NodeRecord, NodeState};
 use crate::row::{Plan, Successor};
 use crate::rpc::ClusterNode;
 
-/// Maximum number of voters of the meta shard. They tolerate two failures.
+/// Maximum number of voters of the meta shard, which holds the cluster map. Five voters tolerate two failures.
 const META_VOTERS_MAX: usize = 5;
 
 /// The first map of a cluster, whose nodes are its founders.

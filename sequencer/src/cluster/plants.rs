@@ -5,7 +5,7 @@
 /// A bug that can be injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Plant {
-    /// A joining node becomes a voter without having caught up.
+    /// A deliberate bug for testing: a joining node becomes a voter without having caught up.
     PromoteBeforeCatchUp,
     /// Injected bug: a node that rejoins with an empty disk keeps the ids of its lost replicas.
     ReuseReplicaId,

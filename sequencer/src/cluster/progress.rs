@@ -7,7 +7,7 @@ use logstore::id::NodeId;
 use super::{ClusterMap, NodeState, placement};
 use crate::row::{Removal, Successor};
 
-/// How far the change of one node has come.
+/// The progress of one node's membership change, such as a drain, removal or replacement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ChangeProgress {

@@ -11,7 +11,7 @@ pub enum ChangeRefused {
     /// The node is standalone, or in read-only recovery mode.
     #[error("this node does not run as part of a cluster")]
     NotACluster,
-    /// The cluster's format level is too low.
+    /// The cluster's format level (the version of its stored formats) is too low for this change.
     #[error("membership changes need format level 5: run `skein cluster upgrade`")]
     NeedsUpgrade,
     /// The meta shard has no leader. The change may or may not have been recorded, and is safe to repeat.
@@ -43,7 +43,7 @@ pub enum ChangeRefused {
     WouldLoseQuorum {
         /// The set of voters that lacks a majority.
         voters: Vec<NodeId>,
-        /// Those of them that do not answer.
+        /// The voters in that set that do not respond.
         silent: Vec<NodeId>,
     },
     /// The node's media files were neither assigned to another node (an heir) nor declared abandoned.

@@ -13,7 +13,8 @@ pub enum MapStep {
     /// follows the stored version. If the plan's number is unchanged, the stored list of shards that have not yet
     /// reached the plan is kept.
     Write(ClusterMap),
-    /// Reports that a shard's committed membership matches a plan. It is ignored if that plan has been superseded.
+    /// Reports that a shard's committed Raft membership matches the replica placement plan with the given number. The
+    /// report is ignored if that plan has been superseded.
     Reached {
         /// The shard.
         shard: ShardId,

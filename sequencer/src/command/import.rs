@@ -19,7 +19,7 @@ use crate::codec::{Field, Fields, ListItem, Malformed, RemainingBytes, Sink, lay
 use crate::row::codec::StateRow;
 use crate::row::{Changed, ConversationRow, MemberRow, MessageKey, NameRow, Reactor, RelationRow, UserRow};
 
-/// One step of an import.
+/// One of the commands that make up an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Import {
     /// Reserves the record and user ids up to the given values, because the exporting system has already issued them.

@@ -31,7 +31,7 @@ pub enum MediaStep {
         /// The user's upload limits.
         terms: UploadTerms,
     },
-    /// Records a reference from a message that is about to be sent.
+    /// Records that a message which is about to be sent refers to an uploaded file.
     Refer {
         /// The uploaded file.
         media: MediaId,

@@ -56,7 +56,7 @@ impl TokenChange {
 pub enum TokenOf {
     /// The push token of the device with this name.
     Device(String),
-    /// A specific push token, unless it was registered again after the time `upto`.
+    /// Selects one specific push token, unless it was registered again after the time `upto`.
     Gone {
         /// The token.
         token: Token,

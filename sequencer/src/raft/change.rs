@@ -32,7 +32,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct MembershipView {
     /// The index of the membership's log entry. 0 if the replica knows no membership.
     pub(crate) index: LogIndex,
-    /// The replica's Raft term when the view was read.
+    /// The replica's Raft term at the time when this membership was read.
     pub(crate) term: u64,
     /// One set of voters, or the old and the new set of a joint configuration.
     pub(crate) voter_sets: Vec<BTreeSet<ReplicaId>>,
@@ -70,7 +70,7 @@ impl MembershipView {
         self.voter_sets.iter().flatten().chain(&self.learners).copied().collect()
     }
 
-    /// The member that `node` holds, if any.
+    /// The member (voter or learner) that runs on `node`, if any.
     pub(crate) fn replica_on(&self, node: NodeId) -> Option<ReplicaId> {
         self.members().into_iter().find(|id| id.node() == node)
     }

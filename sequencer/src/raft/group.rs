@@ -66,7 +66,7 @@ pub(crate) struct Group {
     receiving: SegmentReceiverHandle,
     /// The acknowledgements received from the other replicas.
     memory: Arc<AckTracker>,
-    /// Entries that this replica acknowledged and has since lost.
+    /// Tracks the log entries that this replica acknowledged and has since lost.
     owed: Arc<LostEntries>,
     /// Number of commands waiting to be batched into a log entry.
     queued: Arc<AtomicUsize>,

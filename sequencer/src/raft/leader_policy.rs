@@ -17,7 +17,7 @@ use crate::raft::preferred_leader::preferred_leader_of;
 pub(super) struct LeaderPolicy {
     preferred: Option<NodeId>,
     excluded: BTreeSet<NodeId>,
-    /// Whether this node avoids leadership for a reason of its own.
+    /// Whether this node itself has declined leadership, for example because its disk is slow.
     is_vetoed: bool,
 }
 

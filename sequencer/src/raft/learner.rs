@@ -20,7 +20,8 @@ const ROUND: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Group {
-    /// Runs one round: returns whether the replica `id` applies, within a second, all that this replica has applied.
+    /// Checks whether the replica `id` catches up within a second. It must apply every entry that this replica had
+    /// applied when the check began.
     pub(crate) async fn has_caught_up(&self, id: ReplicaId) -> bool {
         let Some(target) = self.applied_index() else { return false };
         let reached = async {

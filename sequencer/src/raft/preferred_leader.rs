@@ -15,7 +15,8 @@ use crate::runtime::Instant;
 /// would take the leadership each time it came up.
 const STABLE_PERIOD: Duration = Duration::from_secs(5);
 
-/// The shard's preferred leader, unless the cluster map names one. `voters` must be in ascending order.
+/// The shard's default preferred leader, which applies if the cluster map names none. `voters` must be in ascending
+/// order.
 pub(super) fn preferred_leader_of(voters: &[NodeId], shard: ShardId) -> Option<NodeId> {
     voters.get(usize::from(shard.0) % voters.len().max(1)).copied()
 }

@@ -27,8 +27,8 @@ use crate::runtime::{self, Instant};
 /// The delay before entries are refused for lack of disk space. It limits how often the leader sends them again.
 const FULL_DISK_PAUSE: Duration = Duration::from_millis(500);
 
-/// Whether the journal is writing its last file and cannot create another. Running out of that file would stop the node,
-/// so the rest of it is kept for votes and purges.
+/// Whether the journal is writing its last file and cannot create another. Filling that file would stop the node, so
+/// its remaining space is reserved for Raft votes and log purges.
 fn has_used_up_reserve(journal: &Journal) -> bool {
     matches!(journal.check_room(0), Err(Refused::NoSpace)) && journal.usage().files_ready == 0
 }

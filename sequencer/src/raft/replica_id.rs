@@ -19,8 +19,9 @@ use crate::{Error, Result};
 /// Durably creates the empty replica `id` of a shard. Returns whether this call created it. Fails if the journal holds
 /// another replica of the shard.
 ///
-/// A replica of generation 0 has no record of its own, so it is never reported as created: only its peers can tell
-/// whether it existed before (see [`super::lost_entries`]).
+/// Creating a replica of generation 0 (one of the cluster's initial replicas) writes nothing to the journal, so such a
+/// replica is never reported as created. Only its peers can tell whether it existed before (see
+/// [`super::lost_entries`]).
 pub(crate) async fn create_replica(journal: &Journal, shard: ShardId, id: ReplicaId) -> Result<bool> {
     if id.generation() == 0 || stored_replica_id(journal, shard, id.node()).is_some() {
         return check_is_stored(journal, shard, id).map(|()| false);
@@ -30,7 +31,8 @@ pub(crate) async fn create_replica(journal: &Journal, shard: ShardId, id: Replic
     saved.map(|()| true).map_err(|error| Error::Raft { shard, what: format!("cannot create replica {id}: {error}") })
 }
 
-/// The id of the replica whose log is in the journal of `node`. `None` if the journal has nothing of the shard.
+/// The id of the shard's replica whose log is in the journal of `node`. `None` if the journal has no data for the
+/// shard.
 pub(crate) fn stored_replica_id(journal: &Journal, shard: ShardId, node: NodeId) -> Option<ReplicaId> {
     stored_generation(&journal.shard_log(shard)).map(|generation| ReplicaId::new(node, generation))
 }
@@ -46,7 +48,8 @@ pub(super) fn check_is_stored(journal: &Journal, shard: ShardId, id: ReplicaId) 
     Err(Error::Raft { shard, what })
 }
 
-/// The generation of the replica that a log belongs to. `None` if the log has neither a vote nor entries.
+/// The generation of the replica that a log belongs to, which distinguishes it from earlier replicas on the same node.
+/// `None` if the log has neither a vote nor entries.
 pub(super) fn stored_generation(log: &ShardLog) -> Option<u32> {
     let exists = log.vote.is_some() || log.last.is_some();
     exists.then(|| StoredVote::of(log).map_or(0, |stored| stored.generation))

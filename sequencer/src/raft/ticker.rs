@@ -32,10 +32,11 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
 /// How often the watchdog checks the ticker. If the ticker has not ticked between two checks, leader leases have
 /// expired.
 const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
-/// The short tick interval used at startup, while some Raft group could elect this node immediately.
+/// The short tick interval used at startup, for as long as this node could immediately become the leader of some Raft
+/// group.
 const STARTUP_TICK_INTERVAL: Duration = Duration::from_millis(5);
-/// How long a new replica without members counts as starting. A founder is initialized sooner, but a learner may wait
-/// for its leader indefinitely.
+/// How long a new replica that knows no Raft membership counts as starting. A replica of a new cluster gets its
+/// membership sooner than this, but a learner may wait for its leader indefinitely.
 const INITIALIZATION_WINDOW: Duration = Duration::from_secs(5);
 /// Interval between election attempts. It leaves time for two round trips and two fsyncs of a vote.
 const ELECTION_RETRY: Duration = Duration::from_millis(250);

@@ -49,8 +49,8 @@ impl Group {
         if willing.is_empty() { self.ready_followers() } else { willing }
     }
 
-    /// The other voters that responded recently and have all or nearly all entries. Voters that a joint configuration
-    /// is about to demote are left out.
+    /// The other voters that responded recently and have all or nearly all entries. Voters that an ongoing membership
+    /// change (a Raft joint configuration) is about to demote are left out.
     fn ready_followers(&self) -> SmallVec<[NodeId; 5]> {
         let metrics = self.metrics();
         let is_ready =

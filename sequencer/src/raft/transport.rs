@@ -50,8 +50,9 @@ pub(crate) trait Transport: Send + Sync + 'static {
     fn pause_or_resume_effects(&self, at: NodeId, hold: Hold) -> BoxFuture<'static, ()>;
     /// Reads another node's clock. `None` if it does not respond.
     fn read_clock(&self, of: NodeId) -> BoxFuture<'static, Option<TimeMs>>;
-    /// Asks a node for the state of its replica of a shard, whatever its generation, and for the log entries that the
-    /// replica `by` has acknowledged to it.
+    /// Asks a node about its replica of a shard, even if that replica has another generation (is an earlier or later
+    /// replica on that node). The response holds the replica's state, and the log entries that the replica `by` has
+    /// acknowledged to it.
     fn query_replica(&self, to: Replica, by: ReplicaId) -> RpcFuture<ReplicaReport>;
     /// The cluster's other nodes, as this node currently knows them, ascending.
     fn other_nodes(&self) -> Vec<NodeId>;

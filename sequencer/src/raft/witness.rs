@@ -80,7 +80,7 @@ fn read_voter_sets(journal: &Journal, shard: ShardId) -> Result<VoterSets> {
     Ok(voter_sets_of(&membership.ok_or_else(undecodable)?))
 }
 
-/// The answers that a starting replica got in one round of queries.
+/// The responses that a starting replica received from its peers in one round of queries.
 pub(super) struct WitnessAnswers<'a> {
     /// The starting replica.
     pub(super) us: ReplicaId,

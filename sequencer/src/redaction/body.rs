@@ -141,7 +141,7 @@ fn join_extras_and_content(extras: &[u8], content: &[u8]) -> Bytes {
 }
 
 fn find_quote(extras: &[u8]) -> Option<CopiedText> {
-    // Protobuf merges the occurrences of a field as if they were concatenated.
+    // Concatenate all occurrences of the quote field, because protobuf merges repeated occurrences in the same way.
     let quote: Vec<u8> = fields_with_number(extras, EXTRAS_REPLY_TO).flat_map(|field| field.bytes).copied().collect();
     let has_words = fields_with_number(&quote, QUOTE_PREVIEW_FIELD).any(|preview| !preview.bytes.is_empty());
     let (author, seq) = (

@@ -60,7 +60,7 @@ const INITIAL_EPOCH: u64 = 1;
 pub struct NewShards {
     /// The node that hosts the shards.
     pub node: NodeId,
-    /// The shards' history id.
+    /// The shards' history id, which identifies one timeline of the cluster's data.
     pub history: HistoryId,
     /// The number of shards.
     pub shards: u16,

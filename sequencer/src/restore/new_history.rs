@@ -34,7 +34,7 @@ const PROCESS_METADATA_PREFIXES: [&str; 3] = ["node/", "core/", "gateway/"];
 const SHARED_MEDIA_STORE: NodeId = NodeId(0);
 /// The number of media rows read per scan.
 const ROWS_PER_SCAN: usize = 4096;
-/// The number of changed media rows at which they are written to a segment, to bound memory use.
+/// Changed media rows are written to a segment once there are this many, to bound memory use.
 const CHANGED_ROWS_MAX: usize = 100_000;
 const BLOCK_CACHE_BYTES: u64 = 8 << 20;
 
@@ -42,14 +42,15 @@ const BLOCK_CACHE_BYTES: u64 = 8 << 20;
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct NewHistory {
-    /// The last entry of each shard, after which the new journal starts.
+    /// The last log entry of each shard. The new journal starts after these entries.
     pub planted: Vec<Planted>,
     /// The inboxes of cross-shard messages that disagreed with the sending shard's outbox, and were repaired.
     pub mismatches: Vec<Mismatch>,
 }
 
-/// Moves `shards` to the new history `history`, with `node` as their only voter and as the holder of all media files
-/// that were stored on a node. No node may be running on `disk`. Its state stores are no longer used afterwards.
+/// Assigns the new history id (data timeline) `history` to `shards`. `node` becomes their only voter, and the holder of
+/// all media files that were stored in a node's directory. No node may be running on `disk`. The existing state stores
+/// on `disk` are no longer used afterwards.
 pub fn begin(disk: &Arc<dyn Disk>, shards: &[ShardId], history: HistoryId, node: NodeId) -> Result<NewHistory> {
     for shard in shards {
         let manifest = open_segments(disk, *shard)?.manifest().absorbed(SegmentOrdinal(0))?;

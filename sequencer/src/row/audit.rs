@@ -7,7 +7,7 @@ use logstore::id::ConversationId;
 
 use crate::row::SYSTEM_USER;
 
-/// The location and retention of the audit log.
+/// Defines where the audit log is stored and how long its entries are kept.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct AuditLog;

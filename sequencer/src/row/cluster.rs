@@ -36,7 +36,7 @@ pub struct NodeRecord {
     pub node: NodeId,
     /// The address at which peers connect to the node, as `host:port`.
     pub address: String,
-    /// Whether the node has stated a new address since the cluster was founded. If not, each peer keeps using the
+    /// Whether the node has announced a new address since the cluster was created. If not, each peer keeps using the
     /// address in its own `cluster.toml`.
     pub has_moved: bool,
     /// The random key that identifies the node's data directory.
@@ -78,11 +78,12 @@ pub struct RemovedNode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum MediaDisposition {
-    /// The node has media files, and the operator has not decided about them. The removal is refused.
+    /// The node has media files, and the operator has not decided what to do with them. The node's removal is therefore
+    /// refused.
     Undecided,
     /// The node has no media files.
     NoFiles,
-    /// The operator has copied the files to this node, which serves them from now on.
+    /// The operator has copied the files to the given node, which serves them from now on.
     Heir(NodeId),
     /// The operator has accepted that the removed node's media files will be lost.
     GivenUp,
@@ -101,20 +102,20 @@ pub(crate) struct Removal {
 pub(crate) enum Successor {
     /// The node is removed without a replacement.
     Nobody,
-    /// The next node that joins.
+    /// The replacement is whichever node joins next.
     Awaited,
     /// The replacement is the given node. If that is the replaced node itself, it has joined again with a new disk.
     Node(NodeId),
 }
 
-/// The replicas that the shards should have.
+/// The placement plan: the replicas that each shard should have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Plan {
     /// The plan's sequence number, starting at 1.
     pub(crate) number: u64,
     /// The replicas that every shard should have. Those that are not listed as voters are Raft learners.
     pub(crate) replicas: Vec<ReplicaId>,
-    /// The voters of every data shard.
+    /// The voting replicas of every shard other than the meta shard, which holds the cluster map.
     pub(crate) voters: Vec<ReplicaId>,
     /// The voting replicas of the meta shard, which stores the cluster map.
     pub(crate) meta_voters: Vec<ReplicaId>,
@@ -181,7 +182,7 @@ impl ListItem for ReplicaId {
 }
 
 impl ClusterMap {
-    /// The map's version, which rises with every change to the nodes or the plan.
+    /// The cluster map's version, which rises with every change to the nodes or to the replica placement plan.
     pub fn version(&self) -> u64 {
         self.version
     }
@@ -196,7 +197,7 @@ impl ClusterMap {
         self.nodes.iter().find(|record| record.node == node)
     }
 
-    /// The nodes that have left the cluster, by number.
+    /// The nodes that have left the cluster, sorted by node id.
     pub fn removed(&self) -> &[RemovedNode] {
         &self.removed
     }
@@ -216,8 +217,8 @@ impl ClusterMap {
         self.plan.pending.len()
     }
 
-    /// The node that serves the media files that were uploaded to `node`: that node itself, or its heir if it was
-    /// removed. `None` if the files were given up.
+    /// The node that serves the media files that were uploaded to `node`. That is `node` itself or, if it was removed,
+    /// the node to which its files were copied (its heir). `None` if the operator accepted the loss of the files.
     pub fn media_holder(&self, node: NodeId) -> Option<NodeId> {
         let heir_of = |node: &NodeId| match self.removed.iter().find(|removed| removed.node == *node)?.media {
             MediaDisposition::Heir(heir) => Some(heir),
@@ -282,12 +283,12 @@ impl Plan {
         if shard == ShardId::META { &self.meta_voters } else { &self.voters }
     }
 
-    /// Whether `shard` has yet to reach this plan.
+    /// Whether the Raft membership of `shard` has yet to match this plan.
     pub(crate) fn is_pending(&self, shard: ShardId) -> bool {
         self.pending.binary_search(&shard).is_ok()
     }
 
-    /// Whether every shard has reached this plan.
+    /// Whether the Raft membership of every shard matches this plan.
     pub(crate) fn is_reached(&self) -> bool {
         self.pending.is_empty()
     }

@@ -192,7 +192,7 @@ pub struct UploadTerms {
     pub day_bytes_max: u64,
 }
 
-/// Identifies a message before it has a seq_id.
+/// Identifies a message by its conversation, sender and client message id, which are known before it has a seq_id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct MessageName {
     /// The conversation to which the message is sent.

@@ -96,7 +96,8 @@ pub async fn request_join(
     }
 }
 
-/// Answers a request to join. The status `unimplemented` sends the caller to the bootstrap call.
+/// Answers a request to join a running cluster. The gRPC status `unimplemented` tells the caller to use the join call
+/// for a new cluster (the bootstrap call) instead.
 pub(super) async fn handle_admission(
     us: &ClusterIdentity,
     handlers: &RequestHandler,

@@ -1,7 +1,7 @@
 //! The connections to each of the cluster's current nodes.
 //!
-//! Invariant: the set follows the peer directory. A lookup never returns connections to a node that has left the list,
-//! or to an address that the node has given up.
+//! Invariant: the connections are kept in step with the current peer list. A lookup never returns connections to a node
+//! that has left the list, or to an address that the node no longer uses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

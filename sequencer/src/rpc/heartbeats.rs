@@ -49,7 +49,7 @@ struct HeartbeatQueue {
 }
 
 struct QueuedHeartbeat {
-    /// The generation of the target replica.
+    /// The generation of the target replica, which distinguishes it from earlier replicas on the same node.
     generation: u32,
     append: Append,
     answer: HeartbeatReply,

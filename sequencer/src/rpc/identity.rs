@@ -2,8 +2,8 @@
 //!
 //! Invariants: a call is accepted only if it comes from a node of this cluster, is addressed to this node, and uses a
 //! format level that both nodes support (`node_level.rs`). With TLS, the caller must hold the certificate of the node
-//! that it claims to be. A refusal gives its reason. An unknown caller is refused for good only if its peer list is no
-//! newer than this node's; otherwise it is told to retry.
+//! that it claims to be. A refusal gives its reason. An unknown caller whose peer list is newer than this node's is
+//! told to retry. Any other unknown caller is refused permanently.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -82,7 +82,8 @@ impl ClusterIdentity {
         ClusterIdentity::for_member(peering, level, peers, None)
     }
 
-    /// The identity of a node whose peers follow `peers`. `new_address` is announced to them with every call.
+    /// Creates the identity of a cluster member whose current peers are listed in `peers`. `new_address` is announced
+    /// to the peers with every call.
     pub(crate) fn for_member(
         peering: Peering,
         level: NodeLevel,

@@ -16,7 +16,7 @@ pub struct Register {
     pub cluster: HistoryId,
     /// The initial number of shards.
     pub shards: u16,
-    /// The initial number of nodes.
+    /// The number of nodes that the new cluster starts with.
     pub wanted: u16,
     /// The nodes that have been assigned an id.
     pub nodes: Vec<ClusterNode>,

@@ -63,7 +63,8 @@ struct DirectoryState {
     store: Box<StorePeers>,
     /// The version of the peer list that is stored on disk.
     stored_version: AtomicU64,
-    /// Held while storing a list. The value is the last version that could not be stored.
+    /// A lock that is held while a peer list is written to disk. It contains the last list version that could not be
+    /// written.
     storing: Mutex<u64>,
 }
 
@@ -131,7 +132,8 @@ impl PeerDirectory {
         *self.0.is_refused_as_removed.borrow() || self.current().removed.contains(&node)
     }
 
-    /// Waits until the list or a peer says that this node, whose id is `node`, was removed from the cluster.
+    /// Waits until the peer list, or a refusal from a peer, shows that this node was removed from the cluster. `node`
+    /// is this node's id.
     pub(crate) async fn until_removed(&self, node: NodeId) {
         let (mut lists, mut refusals) = (self.subscribe(), self.0.is_refused_as_removed.subscribe());
         let listed = async { drop(lists.wait_for(|list| list.removed.contains(&node)).await) };

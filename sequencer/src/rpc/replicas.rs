@@ -101,12 +101,13 @@ impl Replicas {
         self.by_shard.read().get(&shard).map(|replica| replica.group.clone())
     }
 
-    /// The Raft group that a Raft message is meant for. `None` unless this node runs the replica of that generation.
+    /// The Raft group that a Raft message is addressed to. `None` unless this node runs the shard's replica with the
+    /// given `generation`, which distinguishes successive replicas on one node.
     pub(crate) fn addressed_group(&self, shard: ShardId, generation: u32) -> Option<Group> {
         self.group(shard).filter(|group| group.replica().generation() == generation)
     }
 
-    /// Reports on the local replica of a shard, whether it runs or not, to the replica `by`.
+    /// Returns the state of the local replica of a shard, whether or not it is running. `by` is the replica that asks.
     pub(crate) async fn report(&self, shard: ShardId, by: ReplicaId) -> crate::Result<ReplicaReport> {
         match (&self.journal, self.group(shard)) {
             (Some(journal), Some(group)) => Ok(ReplicaReport::of_running(&group, journal, by)),

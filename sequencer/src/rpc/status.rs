@@ -27,7 +27,7 @@ const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl RpcClient {
     /// Asks every peer whether it accepts this node's identity, and fetches a newer peer list if there is one. A peer
-    /// that is down may still refuse later.
+    /// that is down cannot be asked, so it may still refuse this node later.
     pub(crate) async fn check_accepted_by_peers(&self) -> Result<()> {
         if self.us.new_address().is_some() {
             // Check for a duplicate process first, because the calls below announce this node's new address. A process
@@ -46,7 +46,8 @@ impl RpcClient {
         accepted.and(is_the_only_one)
     }
 
-    /// Starts exchanging status with the peers. This goes on until the node stops serving them.
+    /// Starts exchanging status with the peers periodically. The exchange continues until this node stops serving its
+    /// peers.
     pub(crate) fn follow_peers(self: &Arc<Self>) {
         let (client, mut lists) = (Arc::downgrade(self), self.us.peers().subscribe());
         tokio::spawn(async move {
@@ -117,7 +118,8 @@ impl RpcClient {
     }
 }
 
-/// The reason for a failed greeting, if it is one that keeps this node out of the cluster.
+/// Examines a peer's error response to this node's handshake. Returns the reason if the error permanently excludes this
+/// node from the cluster.
 async fn permanent_refusal(way: &PeerConnections, status: &Status) -> Option<String> {
     let node = way.peer.node.0;
     if is_from_older_build(status) {

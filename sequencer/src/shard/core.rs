@@ -60,7 +60,7 @@ pub(crate) struct ShardCore {
     /// Notified when enough bytes have been applied since the last `Seal` command to write a segment file.
     seal_signal: Notify,
     stopped: AtomicBool,
-    /// Why the replica stopped at an entry that it cannot read.
+    /// The reason, if the replica has stopped at a log entry that it cannot decode.
     halted: OnceLock<String>,
     stored: metrics::Counter,
 }

@@ -29,7 +29,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Shard {
     pub(crate) core: Arc<ShardCore>,
     pub(super) proposer: Arc<Proposer>,
-    /// The forwarder, if the leader may be another node.
+    /// Forwards proposals to the shard's leader. Present only if the leader can be on another node.
     pub(super) forward: Option<Arc<Forwarder>>,
     /// The shard's Raft group. `None` in read-only recovery mode.
     pub(crate) group: Option<Group>,

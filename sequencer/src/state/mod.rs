@@ -303,7 +303,7 @@ impl ShardState {
         self.index.users_in_partition(class)
     }
 
-    /// A user's account row, if this is the user's home shard.
+    /// A user's account row, if this shard stores that user's account.
     pub fn user(&self, id: UserId) -> Option<&UserRow> {
         debug_assert!(self.is_near(&Key::User(id)), "a state row was read before being loaded");
         self.users.get(&id)

@@ -32,7 +32,7 @@ impl<V> CachedRow<V> {
 
     /// Returns the row and marks it as used.
     pub fn used(&self) -> &V {
-        // Write only on a change, because readers on other cores share the cache line.
+        // Write only if the value changes, because a write invalidates the cache line for readers on other cores.
         if self.merit.load(Ordering::Relaxed) != PRIORITY_MAX {
             self.merit.store(PRIORITY_MAX, Ordering::Relaxed);
         }

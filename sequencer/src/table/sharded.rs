@@ -78,7 +78,7 @@ impl<K: Eq, V> Sharded<K, V> {
         }
     }
 
-    /// Prefetches the row that most likely has this hash. Returns whether there is one.
+    /// Prefetches into the CPU cache the row that most likely has this hash. Returns whether there is such a row.
     #[inline]
     pub fn prefetch_row(&self, hash: u64) -> bool {
         self.first_row_matching_hash_tag(hash).map(prefetch_value).is_some()
@@ -122,7 +122,7 @@ impl<K: Eq, V> Sharded<K, V> {
         }
     }
 
-    /// The row of a key, hashed with `hasher`.
+    /// Looks up the row with this key, using `hasher` to hash the key.
     pub fn find(&self, hasher: &impl BuildHasher, key: &K) -> Option<&V>
     where
         K: Hash,

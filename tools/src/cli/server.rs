@@ -126,7 +126,7 @@ async fn serve(config: Config, around_damage: bool, hangups: Hangups) -> Result<
     let mut signals = ShutdownSignals::new()?;
     let node = tokio::select! {
         node = start_node(config.clone(), around_damage) => node?,
-        // No connection has been accepted yet, so there is nothing to drain.
+        // Exit at once on a signal. No connection has been accepted yet, so there is nothing to drain.
         () = signals.next() => return Ok(()),
     };
     tokio::spawn(hangups.serve(node.reloader()));

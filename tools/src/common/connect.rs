@@ -21,7 +21,8 @@ pub fn server_of(globals: &Globals, profile: Option<&Profile>) -> String {
     let named = globals.server.clone().filter(|server| !server.is_empty());
     let server =
         named.or_else(|| profile.map(|profile| profile.server.clone())).unwrap_or_else(|| DEFAULT_SERVER.into());
-    // Without a usable profile directory, the command works as long as the URL answers.
+    // Cache the gateway list in the profile directory. If that directory is unusable, the command still works as long
+    // as the URL responds.
     if ipconf::is_url(&server)
         && let Ok(file) = Profiles::of_this_user().and_then(|profiles| profiles.gateway_cache_path())
     {

@@ -43,7 +43,7 @@ struct Queue {
     waiting: VecDeque<QueuedRequest>,
     /// Total number of messages in `waiting`.
     messages: usize,
-    /// Number of requests in flight.
+    /// Number of requests to the pre-send hook that are in flight.
     requests: usize,
 }
 

@@ -58,7 +58,7 @@ const PLACEHOLDER_NAMES: [(&str, Placeholder); 18] = [
 /// Where a template's output is used, which determines how placeholder values are escaped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Escaping {
-    /// Part of a URL or of a URL-encoded form.
+    /// The output is part of a URL or of a URL-encoded form.
     Url,
     /// A header value.
     Header,

@@ -16,7 +16,7 @@ use crate::outbound::settings::Secret;
 /// A token is renewed this long before it expires, which is longer than any request takes.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(60);
 
-/// The result of a login.
+/// An access token that a push provider granted at login.
 pub(super) struct GrantedToken {
     pub token: Secret,
     /// The token's lifetime.

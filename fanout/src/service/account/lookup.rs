@@ -43,7 +43,7 @@ pub(in crate::service) async fn find_accounts_by_name_keys(
     Ok(holders)
 }
 
-/// Returns the account that owns a name table key.
+/// Returns the account that has reserved the key `claim` in the table of account names.
 pub(in crate::service) fn owner_of_name_key(state: &StateView<'_>, claim: &str) -> Option<UserId> {
     state.name(claim).filter(|row| row.confirmed).map(|row| row.user)
 }

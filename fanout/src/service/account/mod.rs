@@ -133,7 +133,7 @@ impl Accounts {
         self.passwords.check_room()?;
         let reads: Vec<_> = self.shards_holding_name(name).into_iter().map(|shard| shard.fresh()).collect();
         try_join_all(reads).await?;
-        // An unknown name takes as long to reject as a wrong password.
+        // Continue even if the name is unknown, so that rejecting it takes as long as rejecting a wrong password.
         let user = self.find_created_account(name).await?.unwrap_or_default();
         let given = self.verify(user, password).await?;
         let name = self.name_of(user).await?.ok_or_else(bad_credentials)?;

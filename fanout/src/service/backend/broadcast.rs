@@ -107,7 +107,7 @@ async fn send_one_batch_per_shard(core: &Core) -> bool {
 }
 
 async fn send_batch(core: &Core, shard: &Shard, broadcast: &Broadcast, after: UserId) -> Result<(), RequestError> {
-    // A new leader may not have applied the newest accounts yet.
+    // Catch up first, because a new leader may not have applied the newest accounts yet.
     shard.read_barrier().await?;
     let page = shard.accounts_after(after, USERS_PER_BATCH).await?;
     let (text, is_last) = (broadcast.text.clone(), page.next_after.is_none());

@@ -1,7 +1,7 @@
-//! Concludes from stored facts why a user cannot see a message, has not received it, or was not notified of it.
+//! Uses stored facts to explain why a user cannot see a message, has not received it, or was not notified of it.
 //!
-//! Invariant: a finding claims no more than the server knows. Membership is recorded for every message, but blocks,
-//! mutes, push tokens and presence are known only as they are now, and their findings say "now".
+//! Invariant: a finding claims no more than the server knows. Membership is recorded for every message. For blocks,
+//! mutes, push tokens and presence, only the current state is known, so findings about them include the word "now".
 
 use logstore::RecordHead;
 use logstore::id::{LogIndex, SeqId, TimeMs, UserId};

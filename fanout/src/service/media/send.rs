@@ -22,7 +22,8 @@ use crate::service::message::send::Done;
 use crate::service::message::{Outgoing, SendOutcome};
 use crate::{Code, RequestError, extras};
 
-/// A message whose media references have been recorded: its index in the request, its identity, and its media ids.
+/// A message whose media references have been recorded: its index in the request, its idempotency key, and its media
+/// ids.
 type MessageWithMedia = (usize, MessageName, Vec<MediaId>);
 
 /// The result of recording which uploaded files a send request's messages refer to.

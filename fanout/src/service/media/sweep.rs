@@ -37,7 +37,7 @@ pub(super) type SweepPositions = Mutex<HashMap<ShardId, MediaId>>;
 /// The result of one media garbage collection run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MediaSwept {
-    /// Number of media examined.
+    /// Number of media files examined.
     pub seen: u64,
     /// Number of unreferenced files that were removed.
     pub removed: u64,
@@ -45,7 +45,7 @@ pub struct MediaSwept {
     pub failed: u64,
 }
 
-/// Sweeps periodically until the services are dropped.
+/// Periodically deletes unreferenced media files, until the services are dropped.
 pub(super) async fn run_periodic_sweeps(media: Weak<Media>, every: Duration) {
     let mut tick = tokio::time::interval(every);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

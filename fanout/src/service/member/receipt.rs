@@ -170,7 +170,7 @@ impl Receipts {
         readers::list_message_readers(&self.inner.core, reader, query).await
     }
 
-    /// Replicates all buffered cursor updates. Called during graceful shutdown.
+    /// Replicates all buffered updates of delivered and read positions. Called during graceful shutdown.
     pub async fn flush(&self) {
         self.inner.flush().await;
     }

@@ -28,7 +28,8 @@ pub struct Forward {
     pub preview: String,
 }
 
-/// Maximum number of messages forwarded as one: about an evening's chat.
+/// Maximum number of messages that can be forwarded together as one message. This is enough for about one evening of
+/// chat.
 pub(in crate::service) const FORWARDED_MAX: usize = 100;
 
 impl Messages {

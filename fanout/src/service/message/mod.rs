@@ -235,7 +235,8 @@ fn visible_query_range(
     let bad = |what: &str| Err(RequestError::new(Code::BadRange, what));
     match () {
         () if low > high_or_head => bad("the history range is reversed: its start is past its end"),
-        // The width limit does not apply to an open-ended range, because reading it costs no more than one page.
+        // The limit on a range's width does not apply to an open-ended range, because reading such a range costs no
+        // more than one page.
         () if query.to != SeqId(0) && high != SeqId(0) && high.0 - low.0 > span_max => {
             bad("the history range is too wide")
         }

@@ -22,7 +22,7 @@ impl MessageClock {
         TimeMs(unix_ms(local).saturating_add_signed(self.offset_ms))
     }
 
-    /// A new id for a message whose first attempt is made at the local time `local`.
+    /// Creates an id for a message that is first sent at the time `local` on this device's clock.
     pub fn id_at(self, local: SystemTime) -> ClientMsgId {
         let ms = self.server_time(local).0;
         let time = Timestamp::from_unix(NoContext, ms / 1000, (ms % 1000) as u32 * 1_000_000);

@@ -172,7 +172,8 @@ pub(super) async fn transfer(core: &LocalCore, _: Caller, body: Bytes) -> Answer
     Ok(encode(&proto::TransferredLeads { leads }))
 }
 
-/// The reachable nodes other than `from` that vote and are in service.
+/// The nodes that could take over leadership from `from`: the other nodes that are reachable, are Raft voters and are
+/// in service.
 async fn leadership_candidates(core: &LocalCore, from: NodeId) -> Vec<NodeId> {
     let others = core.sequencer().nodes().into_iter().filter(|other| other.node != from && can_lead(core, other.node));
     let answers = others.map(async |other| {

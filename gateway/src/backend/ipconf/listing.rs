@@ -81,7 +81,8 @@ pub(crate) struct GrowthMeter {
 }
 
 impl GrowthMeter {
-    /// A shorter period would make a few connections look like fast growth.
+    /// The minimum period over which growth is measured. A shorter period would make a few new connections look like
+    /// fast growth.
     const PERIOD_MIN: Duration = Duration::from_millis(500);
 
     /// Returns the connections gained per second in the last complete period, or 0 if their number fell.

@@ -41,6 +41,7 @@ pub(crate) const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The age at which a listing (a gateway's report of its addresses and load) expires.
 const LISTING_LIFETIME: Duration = Duration::from_millis(4500);
 
-// A listing passes through two core nodes on its way to another gateway. It waits for up to one interval in each of
-// the three directories, and must not expire before the next one arrives.
+// A listing (a gateway's report of its addresses and load) passes through two core nodes on its way to another gateway.
+// It waits for up to one refresh interval at each of those three processes, and must not expire before the next listing
+// arrives.
 const _: () = assert!(LISTING_LIFETIME.as_millis() > 4 * REFRESH_INTERVAL.as_millis());

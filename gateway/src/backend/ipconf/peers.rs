@@ -1,4 +1,5 @@
-//! The exchange of listings between the nodes of a cluster. Each node asks every other node for its first-hand listings.
+//! The exchange of listings (reports of gateway addresses and load) between the nodes of a cluster. Each node asks
+//! every other node for its first-hand listings: those that it got directly from a gateway.
 
 use std::sync::{Arc, Weak};
 use std::time::Instant;
@@ -20,8 +21,8 @@ pub(crate) fn listings_for_peer(core: &LocalCore) -> Bytes {
     core.directory.listings_from(&[Source::FirstHand], Instant::now()).encode_to_vec().into()
 }
 
-/// Keeps the directory up to date with the listings of the other nodes, for as long as the core exists. A slow node
-/// does not delay the requests to the others.
+/// Keeps this node's gateway directory up to date with the other nodes' listings (reports of gateway addresses and
+/// load), for as long as the `LocalCore` exists. A slow node does not delay the requests to the others.
 pub(crate) async fn fetch_listings_from_peers(core: Weak<LocalCore>) {
     let mut requests = JoinSet::new();
     while let Some(core) = core.upgrade() {

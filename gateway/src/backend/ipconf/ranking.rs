@@ -20,10 +20,12 @@ const NOISE_MARGIN_FACTOR: f64 = 10.0;
 /// clients connect at once, the gateways' load reports differ mostly because some are older than others. Raising the
 /// target makes the ranking spread those clients almost evenly.
 const GROWTH_HORIZON_SECONDS: f64 = 30.0;
-/// A gateway is never crowded if its load exceeds the lowest load by less than this.
+/// A gateway never counts as crowded if its load exceeds that of the least loaded gateway by less than this many
+/// connections.
 const CROWDED_MARGIN_CONNECTIONS: f64 = 200.0;
-/// Beyond the margin, each client tolerates a random excess of up to this part of the lowest load. With one threshold
-/// for all, the nearby clients would all turn to a gateway, and away from it, at the same time.
+/// On top of `CROWDED_MARGIN_CONNECTIONS`, each client tolerates a random amount of extra load, up to this fraction of
+/// the lowest gateway load. If all clients used the same threshold, those near a gateway would all choose it, and later
+/// all avoid it, at the same time.
 const CROWDED_EXCESS_MAX: f64 = 0.1;
 
 /// A gateway, as seen by one client.

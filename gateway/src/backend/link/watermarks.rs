@@ -32,7 +32,7 @@ impl Watermarks {
         Watermarks { reached: vec![ShardWatermark::Unknown; shards.len()].into(), shards, resuming: Vec::new() }
     }
 
-    /// The log index up to which each shard has been delivered, or `None` if it is unknown.
+    /// For each shard, the log index up to which its entries have been delivered, or `None` if that is unknown.
     pub(crate) fn delivered_indexes(&self) -> Vec<Option<LogIndex>> {
         let upto = |slot: &ShardWatermark| if let ShardWatermark::Upto(index) = slot { Some(*index) } else { None };
         self.reached.iter().map(upto).collect()

@@ -121,7 +121,7 @@ fn parse_published_status(text: &str) -> Option<PublishedStatus> {
     serde_json::from_str(text).ok()
 }
 
-/// All published gateway entries, with their addresses.
+/// All gateway statuses that are published in the cluster metadata, with the gateways' addresses.
 fn published_gateways(sequencer: &Sequencer) -> Vec<(String, PublishedStatus)> {
     let facts = sequencer.facts();
     let gateways = facts.iter().filter_map(|(name, text)| {

@@ -50,7 +50,7 @@ const RETRY_TIME_LIMIT: Duration = Duration::from_secs(10);
 /// The error message for a core node that is not used because it asks gateways to connect to another node.
 const CORE_IS_LEAVING: &str = "the core node is stopping or drained";
 
-/// The client through which a gateway `G` reaches its remote cores.
+/// The client through which a gateway of type `G` reaches core nodes in other processes.
 pub(crate) struct RemoteCore<G> {
     known: Mutex<KnownCores>,
     tls: Option<PeerTls>,
@@ -316,7 +316,7 @@ impl<G: GatewayHandle> Core for RemoteCore<G> {
     }
 
     fn answer(self: Arc<Self>, caller: Caller, operation: Operation, body: Bytes) -> BoxFuture<'static, Answer> {
-        // Look up the connection now, because it may have closed by the time a core is available.
+        // Look up the connection now, because it may have closed by the time a core node is available.
         let asker = self.connection(caller.connection);
         async move { self.call_with_retry(caller, asker.as_deref(), operation, body).await }.boxed()
     }

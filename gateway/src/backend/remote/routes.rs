@@ -34,7 +34,7 @@ const LEADERSHIP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long to wait for outstanding responses from a core node that no longer leads any shard, before closing the link
 /// to it.
 const LINK_DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
-/// Delay before reconnecting to a core that was unreachable or no longer needed.
+/// Delay before reconnecting to a core node that was unreachable or no longer needed.
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
 /// The routing table, and the links to leaders.
@@ -95,7 +95,7 @@ impl Routes {
         messages: Vec<Outgoing>,
         done: Done,
     ) {
-        // A core running an older version does not report leaders.
+        // A core node running an older version does not report the shards' leaders, so send everything to that node.
         let Some(leads) = followed.leaders() else { return followed.send(sender, messages, done) };
         let count = messages.len();
         let mut parts = self.split_by_route(followed, &leads, messages);
@@ -183,7 +183,8 @@ impl Routes {
         self.state.lock().links.remove(&node);
     }
 
-    /// Opens a link to `node`. Uses the address that it has published, or else asks each seed for its node id.
+    /// Opens a link to `node`. Tries the address that the node has published, and then each configured seed address, to
+    /// find the one that has this node id.
     async fn open(&self, node: NodeId) -> Option<(Arc<CoreLink>, LiveStream)> {
         let mut cores = self.followed.borrow().as_ref().map(|followed| followed.cores()).unwrap_or_default();
         cores.retain(|core| core.node() == Some(node));

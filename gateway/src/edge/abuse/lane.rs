@@ -18,7 +18,7 @@ impl AdmissionQueue {
         AdmissionQueue { running: Semaphore::new(running), admitted: Arc::new(Semaphore::new(capacity)), capacity }
     }
 
-    /// Enters the queue. Returns `None` if it is full.
+    /// Takes a place in the queue. Returns `None` if the queue is full.
     pub(super) fn try_enter(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.admitted).try_acquire_owned().ok()
     }

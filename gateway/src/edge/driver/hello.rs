@@ -134,7 +134,7 @@ fn device_from_hello(gateway: &Gateway, connection: &Connection, request: proto:
 }
 
 fn check(request: &proto::Hello) -> Result<(), RequestError> {
-    // Protobuf and the JSON mapping both read an absent field as 0.
+    // Version 0 means that the client omitted the field: protobuf and the JSON mapping both read an absent field as 0.
     if request.version == 0 {
         let message = format!("the field `version` of hello is missing or 0: set it to {}", frame::VERSION);
         return Err(RequestError::new(Code::BadVersion, message));

@@ -91,7 +91,7 @@ enum ConnectionEvent {
     Drain,
     /// Everything is written and the connection is to close.
     Finished,
-    /// A lagging client has read enough of its queue to catch up.
+    /// A lagging client has read enough of its queued output that it can be sent the records it missed.
     Drained,
     /// A deadline has passed.
     Deadline,

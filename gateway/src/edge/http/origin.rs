@@ -35,7 +35,8 @@ impl AllowedOrigins {
     }
 
     fn allows(&self, header: &HeaderValue, request: &Request) -> bool {
-        // A sandboxed page or a local file has the origin `null`, which does not parse.
+        // An origin that does not parse is allowed only by the wildcard. For example, a sandboxed page or a local file
+        // sends the origin `null`.
         let origin = header.to_str().ok().and_then(|text| text.parse::<Origin>().ok());
         let is_allowed = |origin: Origin| {
             self.listed.contains(&origin) || (self.allows_loopback && origin.is_loopback()) || is_own(&origin, request)

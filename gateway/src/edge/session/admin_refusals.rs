@@ -15,7 +15,7 @@ pub(crate) fn register_admin_refusals() {
     CREDENTIAL_ERRORS.into_iter().for_each(|code| counter_for(code).increment(0));
 }
 
-/// Counts a refused administrative request, if the reason is its credential.
+/// Counts a refused administrative request in the metrics, if it was refused because of its credential.
 pub(crate) fn count_admin_refusal(fault: &RequestError) {
     if CREDENTIAL_ERRORS.contains(&fault.code) {
         counter_for(fault.code).increment(1);

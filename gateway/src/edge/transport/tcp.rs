@@ -25,8 +25,8 @@ pub(super) async fn next(listener: &TcpListener, stopping: &CancellationToken) -
         };
         match accepted {
             Ok((stream, _)) => {
-                // Frames are written whole, so Nagle's algorithm would only delay them. If this fails, the socket is
-                // slower but still correct.
+                // Disable Nagle's algorithm: frames are written whole, so it would only delay them. If disabling it
+                // fails, the socket is slower but still correct.
                 let _ = stream.set_nodelay(true);
                 return Some(stream);
             }

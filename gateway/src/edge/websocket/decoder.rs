@@ -43,7 +43,7 @@ impl Violation {
     }
 }
 
-/// The decoding state of one connection.
+/// The WebSocket decoding state of one connection.
 pub(super) struct Decoder {
     encoding: Encoding,
     header: [u8; HEADER_BYTES_MAX],

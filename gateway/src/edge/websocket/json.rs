@@ -108,7 +108,8 @@ impl JsonRequests {
         Ok(())
     }
 
-    /// Converts the message that has just ended to a request frame, or refuses it.
+    /// Converts the WebSocket text message that has just been fully received to a request frame, or refuses the
+    /// message.
     pub(super) fn finish_message(&mut self, guard: &ConnectionGuard) -> Result<Conversion, Violation> {
         let not_utf8 = |_| Violation::new(CloseCode::Invalid, "a WebSocket text message is not UTF-8");
         let text = String::from_utf8(std::mem::take(&mut self.text)).map_err(not_utf8)?;

@@ -59,7 +59,8 @@ impl PreparedNode {
             member.file.peering(&self.identity).map_err(|why| inconsistent_cluster_files_error(config, &why))?;
         let peering = Peering { tls: self.certificates.peer_tls_config(), ..peering };
         let cached = CachedPeers::read(dir, member.file.cluster)?;
-        // A node that joined a restored cluster has copied segments with the backup's history id, which it never learns.
+        // Skip this check on a node that joined a running cluster. If that cluster was restored from a backup, the
+        // segments that the node copied carry the backup's history id, which the node never learns.
         if !cached.as_ref().is_some_and(|cached| cached.has_joined) {
             require_matching_segments(config, &self.identity).await?;
         }

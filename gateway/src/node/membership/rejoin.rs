@@ -84,7 +84,8 @@ impl PreparedNode {
         let path = self.config.data_dir.join(REJOINING_FILE);
         match read_toml::<Rejoining>(&path)? {
             Some(rejoining) if Some(rejoining.former_key.0) == self.identity.key => {
-                // The file stays after a failure, because the earlier process may have been admitted with its key.
+                // The `REJOINING_FILE` is kept after a failure, because the cluster may already have admitted an
+                // earlier process with the key in that file.
                 let remedy = format!("start again, or remove {} to use the old replicas", path.display());
                 let joined = self.join_client(member, rejoining)?.until_answered(Loss::Corrupt.patience()).await;
                 let joined = joined.map_err(|failure| StartError::new(StartError::from(failure).what, remedy))?;

@@ -1,7 +1,7 @@
-//! The end of a node that has been removed from its cluster.
+//! Cleans up and stops a node that has been removed from its cluster.
 //!
-//! Invariants: `removed.toml` is durable before any replica is deleted, and a directory that has it never starts again.
-//! Keys and media files are not deleted.
+//! Invariants: `removed.toml` is durable before any replica is deleted, and no node ever starts again from a data
+//! directory that has this file. Keys and media files are not deleted.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};

@@ -1,7 +1,7 @@
-//! Keeps a running node in line with the cluster map: a drained node sends its clients and gateways away, and the
-//! cluster metadata lists the current members only.
+//! Applies the cluster map to a running node. A drained node tells its clients and gateways to connect elsewhere, and
+//! the cluster metadata is updated to list only current members.
 //!
-//! Invariant: a drained node turns standalone gateways away only while another core can take them.
+//! Invariant: a drained node turns standalone gateways away only while another core node can accept them.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -22,7 +22,7 @@ const STATE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval at which a node checks the cluster metadata, and retries a failed update.
 const UPKEEP_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Starts the tasks that follow the cluster map. They end with the node.
+/// Starts the tasks that react to changes in the cluster map. They end when the node stops.
 pub(in crate::node) fn follow_cluster_map(node: &Node) {
     let Some(key) = node.identity.key.filter(|_| !node.components.sequencer.is_read_only()) else { return };
     let components = Arc::downgrade(&node.components);
@@ -33,12 +33,14 @@ pub(in crate::node) fn follow_cluster_map(node: &Node) {
     tokio::spawn(run_upkeep(components, id, key, node.config.data_dir.join(DAMAGED_DIR)));
 }
 
-/// The users and standalone gateways that a drain has yet to move.
+/// Counts the user connections and standalone gateways that are still connected to this node. A drain waits for them to
+/// move elsewhere.
 fn count_clients(components: &Components) -> usize {
     components.gateway.user_connections().len() + components.gateways.as_ref().map_or(0, LinkServer::count)
 }
 
-/// Takes the node out of service and back as the map says. Clients get up to `limit` to finish their requests.
+/// Takes the node out of service while the cluster map marks it as drained, and returns it to service afterwards.
+/// Clients get up to `limit` to finish their requests.
 async fn follow_own_state(components: Weak<Components>, node: NodeId, readiness: Arc<Readiness>, limit: Duration) {
     let mut was_drained = false;
     while let Some(components) = components.upgrade() {
@@ -107,14 +109,15 @@ async fn forget_removed_nodes(sequencer: &Sequencer, map: &ClusterMap) {
     }
 }
 
-/// Sets or deletes an item of cluster metadata, which costs nothing if it is unchanged.
+/// Sets or deletes an item of cluster metadata. If the item already has this value, the call costs nothing.
 async fn set_metadata(sequencer: &Sequencer, name: &str, value: Option<&str>) {
     if let Err(error) = sequencer.tell(name, value).await {
         tracing::debug!(%error, name, "cannot update the cluster metadata yet");
     }
 }
 
-/// Deletes the replicas that a rejoin set aside. They must not stay, because erasures do not reach them.
+/// Deletes the damaged replicas that were moved aside when the node rejoined the cluster. They must not be kept,
+/// because later erasures of user data are not applied to them.
 fn delete_damaged_replicas(damaged: PathBuf) {
     tokio::task::spawn_blocking(move || match logstore::io::volume::clear(&damaged) {
         Ok(()) => tracing::info!("the new replicas have caught up, and the old ones are deleted"),

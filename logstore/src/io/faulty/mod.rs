@@ -42,7 +42,7 @@ pub enum Operation {
     Allocate,
 }
 
-/// The unsynced data that survives a crash.
+/// Selects which unsynced data survives a simulated crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Survives {
     /// No unsynced data survives. File names revert to the last directory sync.

@@ -32,7 +32,7 @@ pub enum GroupEdited {
     Linked {
         /// The link's id.
         link: LinkId,
-        /// Expiry, in log time.
+        /// When the invite link expires, in log time (the timestamps in the shard's log).
         until: TimeMs,
         /// The maximum number of users who can join through the link.
         uses: u32,

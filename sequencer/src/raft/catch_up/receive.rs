@@ -2,9 +2,9 @@
 //! snapshot.
 //!
 //! Invariants: one task handles one message at a time. A segment counts as received only once it is synced and fully
-//! verified. The shard does not change until all segments are received. A replica that is still empty keeps what it has
-//! received across a restart; any other requests it again. Received files that turn out to be unnecessary are deleted,
-//! because they may hold data that is erased later.
+//! verified. The shard does not change until all segments are received. A replica that is still empty keeps the
+//! received data across a restart. A replica that already has data requests it again. Received files that turn out to
+//! be unnecessary are deleted, because they may hold data that is erased later.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -35,8 +35,8 @@ use crate::state::ShardState;
 use boundary::{BasePosition, MaxEffectSeqByShardPair, RestoreBoundary};
 
 /// Maximum attempts to make the shards causally consistent by moving their restore points earlier. A restore point
-/// needs to move only where a clock was set back. If this many attempts are not enough, the cause cannot be clock
-/// errors.
+/// needs to move only if a clock was set back. If the shards are still inconsistent after this many attempts, the cause
+/// is something other than a clock error.
 const CAUSALITY_ATTEMPTS_MAX: usize = 64;
 
 /// An iterator over the consecutive log entries that follow a shard's backed-up segments.

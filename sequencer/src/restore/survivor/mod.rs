@@ -43,7 +43,7 @@ pub struct SurvivorReport {
     /// The inboxes that disagree with their senders' outboxes. A recovery skips the cross-shard messages (effects) that
     /// lie between the inbox's position and the outbox's.
     pub mismatches: Vec<Mismatch>,
-    /// The users whose erasure a recovery repeats, because some shard may lack it.
+    /// The erased users whose erasure the recovery will repeat, because some shard may not have applied it.
     pub erasures: BTreeSet<UserId>,
     /// Descriptions of the corruption found in the journal. The logs end before it.
     pub damage: Vec<String>,
@@ -77,8 +77,8 @@ pub fn inspect(disk: &Arc<dyn Disk>) -> Result<SurvivorReport> {
     Ok(SurvivorReport { logs, mismatches: causality::check(&sets)?, erasures, damage })
 }
 
-/// Moves all data shards on `disk` to the new history `history`, with `node` as their only voter. The caller then
-/// removes the state stores, and replaces the journal.
+/// Assigns the new history id (data timeline) `history` to all data shards on `disk`, with `node` as their only voter.
+/// The caller then removes the state stores, and replaces the journal.
 pub fn recover(disk: &Arc<dyn Disk>, history: HistoryId, node: NodeId) -> Result<NewHistory> {
     if !new_history::has_begun(disk, &shards_with_segments(disk)?, history) {
         seal_logs(disk)?;
@@ -172,7 +172,7 @@ fn repeat_erasures(sets: &[Arc<SegmentSet>], disk: &Arc<dyn Disk>) -> Result<()>
         let rewritten = erasure::rewrite(disk, set, &missing)?;
         let manifest =
             rewritten.into_iter().try_fold(set.manifest().clone(), |manifest, info| manifest.merged(info))?;
-        // The replaced files are removed when the shard is next opened.
+        // The segment files that were replaced are deleted when the shard is next opened.
         manifest.store(&**disk)?;
     }
     Ok(())

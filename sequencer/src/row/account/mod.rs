@@ -1,4 +1,5 @@
-//! An account's rows: the user row on the user's home shard, and the name claim on the shard that stores the name.
+//! An account's state rows: the user row on the shard that stores the account, and the row that reserves the account's
+//! name, on the shard that stores that name.
 
 pub(super) mod person;
 

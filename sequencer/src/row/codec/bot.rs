@@ -1,4 +1,4 @@
-//! Encoding of the bot data in a user's row.
+//! Encoding of the bot data in a user's account row.
 
 use logstore::id::UserId;
 

@@ -66,7 +66,7 @@ const TABLE_MESSAGE_LIFETIMES: u8 = 33;
 pub(super) const TABLE_REDACTED: u8 = 34;
 const TABLE_CLUSTER_MAP: u8 = 35;
 
-/// Maximum encoded length of any key except a name.
+/// Maximum encoded length of any state row key, except keys that contain an account name.
 const KEY_LEN_MAX: usize = 1 + 2 + 16 + 8;
 
 impl Key {

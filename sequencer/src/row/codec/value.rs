@@ -40,7 +40,7 @@ pub(crate) trait StateRow: Sized {
         false
     }
 
-    /// Writes the version 2 fields.
+    /// Writes the fields that version 2 of the row's encoding added.
     fn put_version_2_fields(&self, _out: &mut BytesMut) {}
 
     /// Reads what `put_version_2_fields` writes.

@@ -14,7 +14,8 @@ pub struct OwnRow {
     pub shard: ShardId,
     /// The id of the cluster's data timeline, which a restore changes. `None` until the `Init` command is applied.
     pub history: Option<HistoryId>,
-    /// The incarnation number of the shard's outbox, starting at 1. It is 0 until the `Init` command is applied.
+    /// The epoch of the sequence numbers on the shard's outgoing cross-shard messages, starting at 1. It is 0 until the
+    /// `Init` command is applied.
     pub incarnation: u64,
     /// The version of `table`, which assigns hash buckets to shards.
     pub table_epoch: u64,

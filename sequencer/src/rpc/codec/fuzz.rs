@@ -46,7 +46,7 @@ pub const CODECS: &[Recode] = &[
     |bytes| Register::decode(bytes).ok().map(|register| register.encode()),
 ];
 
-/// Valid messages of the kinds that are too long for a fuzzer to find by itself.
+/// Returns valid sample messages for the fuzzer, of the kinds that are too long for it to discover by itself.
 pub fn samples() -> Vec<Bytes> {
     let (shard, vote) = (ShardId(1), RaftVote::new_committed(2, 3));
     let id = |index| raft_log_id_of(LogId { term: Term(2), leader: NodeId(0), index: LogIndex(index) });

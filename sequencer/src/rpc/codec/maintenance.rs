@@ -45,7 +45,7 @@ pub(crate) enum MaintenanceRequest {
 pub(crate) struct ChunkRequest {
     pub(crate) shard: ShardId,
     pub(crate) segment: SegmentId,
-    /// The length that the file must have.
+    /// The expected length of the file, in bytes.
     pub(crate) file_bytes: u64,
     pub(crate) offset: u64,
     pub(crate) len: u32,

@@ -72,7 +72,8 @@ pub(crate) struct Heartbeat {
 #[derive(Clone, Debug)]
 pub(crate) struct HeartbeatResponse {
     pub(crate) number: u64,
-    /// `None` if the peer has no replica of this shard that accepts heartbeats.
+    /// The result of the heartbeat's append request. `None` if the peer has no replica of this shard that accepts
+    /// heartbeats.
     pub(crate) appended: Option<AppendResult>,
 }
 

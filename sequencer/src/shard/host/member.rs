@@ -33,7 +33,7 @@ pub struct MemberOptions {
     /// The peer list that `store_peers` last stored, or that came with the node's admission. With `None`, the node
     /// starts from the list in its [`Peering`].
     pub peers: Option<PeerList>,
-    /// Durably stores every newer peer list.
+    /// A callback that durably stores each newer version of the peer list.
     pub store_peers: Box<StorePeers>,
     /// The generation (part of the replica id) that the cluster assigned to the node's replicas when the node joined.
     /// Set it only in the process that performed that join.

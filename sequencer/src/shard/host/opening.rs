@@ -1,8 +1,8 @@
 //! Opens a node's shards: replays their logs, elects or finds their leaders, and starts their background tasks.
 //!
 //! Invariants: a replica answers its peers as soon as its Raft group is running, because elections depend on that. A
-//! shard's background tasks start only after all committed entries have been applied. A shard that has got that far writes
-//! its segments while others still catch up, which can take hours on a node that joins.
+//! shard's background tasks start only after all committed entries have been applied. From then on, the shard writes
+//! its segment files even if other shards are still catching up, which can take hours on a joining node.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::pin::pin;
@@ -39,7 +39,7 @@ use crate::{Clock, Command, Error, Outcome, Result, runtime};
 /// cache holds mostly interior B-tree pages.
 const ROW_CACHE_TO_PAGE_CACHE_RATIO: usize = 8;
 
-/// While a start waits for one shard, it checks at this interval whether others have recovered.
+/// While startup waits for one shard, it checks at this interval whether other shards have recovered.
 const RECOVERY_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The other nodes on which the shards have replicas.
@@ -95,7 +95,8 @@ pub(crate) struct ShardOpener {
     restored_from: Option<HistoryId>,
     /// The id of this node's replica in every shard.
     replica: ReplicaId,
-    /// Whether this process has created the replicas after a join, so that they cannot have acknowledged anything.
+    /// Whether this process created the node's replicas itself, after joining the cluster. Such new replicas cannot
+    /// have acknowledged any log entries before this start.
     is_new: bool,
     /// The local replica of the meta shard, which stores the cluster map. Set once that replica holds a map.
     pub(super) meta: Arc<OnceLock<Arc<Shard>>>,

@@ -33,7 +33,7 @@ struct StartupProgress {
 
 /// A shard's startup stage.
 pub(in crate::shard) enum StartupStage {
-    /// This replica is asking the other replicas which log entries it had acknowledged to them before this start.
+    /// This replica is asking the other replicas which log entries it had acknowledged to them before it restarted.
     AskingPeers,
     /// The shard is reading its segments and its part of the journal.
     Loading,

@@ -1,7 +1,8 @@
-//! The requests between nodes for repairs and health reports: the client and the server.
+//! The client and the server for requests between nodes about repairs and health reports.
 //!
-//! Invariant: manifests and segment files are served from the disk, not from a running replica. So nodes that are all
-//! starting can repair each other. What is served is not verified, because the receiver verifies it.
+//! Invariant: manifests and segment files are served from the disk, not from a running replica. So nodes can repair
+//! each other even while all of them are still starting. The sender does not verify the data, because the receiver
+//! does.
 
 use std::sync::{Arc, Weak};
 

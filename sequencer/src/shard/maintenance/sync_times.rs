@@ -16,7 +16,8 @@ use logstore::SyncTotals;
 
 /// The number of samples considered. A sample is the mean sync time of one interval in which the journal synced.
 const WINDOW_SAMPLES: usize = 5;
-/// A disk becomes slow if its syncs take this long, and this many times as long as those of most peers.
+/// The two thresholds at which a disk starts to count as slow. Its syncs must take at least this duration, and at least
+/// this multiple of most peers' sync times.
 const BECOMES_SLOW: (Duration, u32) = (Duration::from_millis(100), 4);
 /// A disk that already counts as slow stays slow while its syncs exceed both thresholds: a duration, and a multiple of
 /// most peers' sync times.

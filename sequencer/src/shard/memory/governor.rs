@@ -70,7 +70,7 @@ struct GovernedShard {
     generation: (u64, Instant),
     /// The next time at which old entries are evicted from the shard's buffer of recently applied entries.
     ages_at: Instant,
-    /// The shard's applied log index at the time when old entries were last evicted from that buffer.
+    /// The shard's applied log index at the time when old entries were last evicted from its buffer of applied entries.
     aged_upto: LogIndex,
     is_proposing: bool,
     /// After a burst of traffic, the governor keeps working to free the shard's memory until this time.

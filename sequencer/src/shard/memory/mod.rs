@@ -86,7 +86,7 @@ pub enum Pressure {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemoryUsage {
-    /// Message ids in the dedup window.
+    /// Memory used by the message ids in the dedup window (the recent period in which retries are recognized).
     pub dedup: u64,
     /// Memory used by data that is not yet in segment files: the index of those records, and the state rows changed
     /// since the last `Seal` command (which starts the writing of a segment).

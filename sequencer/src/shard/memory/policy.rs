@@ -227,8 +227,8 @@ impl CacheLimit {
         }
     }
 
-    /// Whether the memory budget holds this cache back: the cache is nearly full, and `limit` is below its configured
-    /// size.
+    /// Whether the memory budget is what limits this cache's size: the cache is nearly full, and `limit` is below its
+    /// configured size.
     fn is_limited_by_memory_budget(self, limit: u64, used: u64) -> bool {
         matches!(self, CacheLimit::AtMost(bytes) if limit < bytes) && used >= limit / 8 * 7
     }

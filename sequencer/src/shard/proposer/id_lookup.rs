@@ -35,7 +35,7 @@ pub(super) struct IdLookupResult {
     pub(super) found: Option<(Stored, BodyHash)>,
 }
 
-/// The reason why a lookup has no result yet.
+/// The reason why a message id lookup has no result yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PendingLookupReason {
     /// A segment is being read. Retry after [`ProposerEvent::LookedUp`].

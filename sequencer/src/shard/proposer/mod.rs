@@ -85,7 +85,7 @@ struct QueuedProposal {
     bytes: usize,
 }
 
-/// Events that the task must process before it accepts another message.
+/// Events that the proposer's task must process before it accepts another message.
 enum ProposerEvent {
     /// A message now has its final outcome: it can no longer be refused with a temporary error.
     Decided(PipelineSlot, ConversationId),
@@ -205,7 +205,7 @@ impl Proposer {
         self.queue.lock().closed
     }
 
-    /// Waits until nothing is in flight.
+    /// Waits until none of this proposer's log entries is in flight.
     async fn wait_for_in_flight_entries(&self) {
         while self.in_flight.load(Ordering::Acquire) > 0 {
             self.wake.notified().await;

@@ -85,7 +85,7 @@ impl PendingProposal {
             unreachable!("the proposal was just split, so its reply is collected in pieces")
         };
         // Move the command out and leave `Probe` as a placeholder. The placeholder is never read, because processing
-        // continues after it.
+        // resumes at the next command.
         let command = std::mem::replace(&mut work.commands[work.at], Command::Probe);
         let bytes = encoded_len(&command);
         let held = PendingProposal {

@@ -109,14 +109,14 @@ impl Drop for ResultCollector {
 /// Tracks the commands that one proposal has in one log entry, until their outcomes can be returned to the proposal's
 /// caller.
 pub(crate) enum ReplyTicket {
-    /// The ticket covers all commands of the proposal.
+    /// The ticket collects the outcomes of all commands of the proposal.
     Whole {
         /// The proposal's reply.
         reply: Reply,
         /// Each command's position among the ordered sends of its connection.
         slots: Vec<PipelineSlot>,
     },
-    /// The ticket covers only some of the proposal's commands.
+    /// The ticket collects the outcomes of only some of the proposal's commands. The others are in other log entries.
     Part {
         /// Collects the results of all parts of a proposal that was split across log entries.
         assembly: Arc<ResultCollector>,

@@ -1,4 +1,4 @@
-//! Classifies seal and merge failures, and schedules retries.
+//! Classifies failures to write a segment file (a seal) or to merge segments, and schedules retries.
 //!
 //! Invariants: only a failed sync is fatal for the node. Other failures are retried with backoff while the shard keeps
 //! serving. A caller waiting for a segment is told at once of any failure that retries are not expected to fix.
@@ -27,7 +27,7 @@ pub(super) enum Severity {
     Lasting,
 }
 
-/// Classifies an error from a seal or merge.
+/// Classifies an error from writing a segment file or merging segments.
 pub(super) fn severity(error: &Error) -> Severity {
     match error {
         Error::Log(logstore::Error::Io { operation: "sync", .. }) => Severity::Final,

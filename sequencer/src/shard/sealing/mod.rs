@@ -222,8 +222,8 @@ impl Sealing {
     }
 
     /// Resets progress after another replica's segments were installed. Those segments cover the `Seal` commands up to
-    /// number `published`, and end at `checkpoint`. The newest segment begins after log index `unneeded`. Entries that
-    /// were queued to be written to segments are discarded.
+    /// number `published`, and end at `checkpoint`. `unneeded` is the log index just before the newest of them. Entries
+    /// that were queued to be written to segments are discarded.
     pub(crate) fn replace_state(&self, published: u64, checkpoint: Checkpoint, unneeded: LogIndex) {
         {
             let mut progress = self.progress.lock();
@@ -281,7 +281,7 @@ impl Sealing {
         self.progress.lock().seals.as_ref().is_some_and(|failure| failure.is_disk_full)
     }
 
-    /// Retries a failed seal or merge now, because its cause may have been repaired.
+    /// Immediately retries a failed segment write or merge, because the cause of the failure may have been repaired.
     pub(crate) fn retry_failed_work(&self) {
         self.frozen.notify_one();
         self.published.notify_waiters();

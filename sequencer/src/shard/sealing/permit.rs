@@ -56,7 +56,7 @@ impl BuildPermits {
 }
 
 impl YieldingPermit {
-    /// Lets all waiters go first. Blocks, so do not call it on an async worker.
+    /// Lets all tasks that are waiting for the permit use it first. This blocks, so do not call it on an async worker.
     pub(super) fn yield_to_waiters(&mut self) {
         // Do not yield in a simulation. It runs blocking work without interruption, so the waiter that got the permit
         // could never run and give it back.

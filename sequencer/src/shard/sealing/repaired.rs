@@ -10,8 +10,9 @@ use logstore::{Journal, Manifest, SegmentSet};
 
 use crate::shard::core::ShardCore;
 
-/// Lists the segment that `prepare` returns in place of the segments that cover the same part of the log. Does nothing
-/// if it returns `None`. Blocks, and must be called while compaction is paused.
+/// Calls `prepare` for a repaired segment, and puts that segment in the manifest in place of the segments that cover
+/// the same part of the log. Does nothing if `prepare` returns `None`. This blocks the calling thread, and must be
+/// called while compaction is paused.
 pub(crate) fn publish_repaired_segment(
     core: &ShardCore,
     prepare: impl FnOnce(&SegmentSet) -> logstore::Result<Option<SegmentInfo>>,
@@ -34,7 +35,8 @@ pub(crate) fn publish_repaired_segment(
     Ok(())
 }
 
-/// Rewrites the manifest file from memory if it is corrupt or missing, and returns what was wrong with it. Blocks.
+/// Rewrites the manifest file from memory if it is corrupt or missing, and returns what was wrong with it. This blocks
+/// the calling thread.
 pub(crate) fn rewrite_manifest_if_corrupt(core: &ShardCore, journal: &Journal) -> logstore::Result<Option<String>> {
     let _nobody_installs = core.sealing().building.read_recursive();
     let _one_at_a_time = core.sealing().publishing.lock();

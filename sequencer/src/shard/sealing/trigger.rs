@@ -48,7 +48,8 @@ pub(crate) async fn run(shard: Arc<Shard>, when: SealPolicy) {
     while !shard.core.is_stopped() {
         let (number, now, record_bytes) =
             shard.read(|state, _| (state.generation(), state.time(), state.unsealed_bytes()));
-        // The log time of the meta shard stands still between membership changes.
+        // Use the current time for the meta shard (which holds the cluster map), because its log time does not advance
+        // between membership changes.
         let now = if shard.id() == ShardId::META { shard.now() } else { now };
         if number != current.number {
             current = Generation { number, began: now };

@@ -29,7 +29,8 @@ const HASH_TABLES_PER_MAP_MAX: usize = 1024;
 /// with thousands of conversations.
 const CACHE_HASH_TABLES_MAX: usize = 32;
 
-/// A user's conversations. Most users have at most one on a shard, so one is stored inline.
+/// A user's conversations on one shard. Most users have at most one, so a single id is stored inline, without a heap
+/// allocation.
 type Memberships = SmallVec<[ConversationId; 1]>;
 
 impl Weigh for Memberships {

@@ -324,8 +324,8 @@ impl<'a> StateView<'a> {
                 }
                 None => self.missing.borrow_mut().members.push(run),
             }
-            // A recently sealed member is listed both in memory and on disk. Deduplicate, so that a page has the same
-            // length as when all rows are in memory.
+            // A member whose row was recently written to a segment file is listed both in memory and on disk.
+            // Deduplicate, so that a page has the same length as when all rows are in memory.
             users.sort_unstable();
             users.dedup();
         }

@@ -153,8 +153,8 @@ impl PageFile {
     fn grow(&self, head: &mut FileHeader, length: u64) -> io::Result<()> {
         let zeros = vec![0; PAGES_ZEROED_PER_WRITE * HASHED_PAGE_BYTES];
         let (mut next, end) = (file_offset(head.length), file_offset(length));
-        // Zero the pages that an earlier shrink gave up, but that are still in the file because it was not truncated
-        // yet.
+        // Zero the pages that an earlier shrink released, but that are still in the file because it has not been
+        // truncated yet.
         while next < end.min(head.file_bytes) {
             let step = (end.min(head.file_bytes) - next).min(zeros.len() as u64);
             self.file.write_at(&zeros[..step as usize], next)?;

@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The status of a node that is still rewriting its files for an erasure. An erasure that waits for such a node
 /// finishes on its own. Any other status needs operator action.
 const STATUS_REWRITING_FILES: &str = "cleaning";
-/// The warning about data that an erasure leaves behind at format level 1.
+/// The warning that, at format level 1, an erasure leaves copies of the user's data behind.
 const COPIES_REMAIN_WARNING: &str = "only the user's own messages are erased at this format level. Quotes and forwards of them, and the \
     user's nicknames, reactions, announcements, drafts, profile, friend request greetings and file names remain. To erase these too, \
     run `skein cluster upgrade` and erase the user again";

@@ -114,7 +114,7 @@ impl RemoveArgs {
 }
 
 impl ReplaceArgs {
-    /// The request to replace the node.
+    /// Builds the request to replace the node.
     pub fn replace(self) -> Request {
         let action = NodeAction::Replace(self.with.map(NodeId), self.remove.media());
         self.remove.drain.unless_cancelled(action)
@@ -229,7 +229,8 @@ impl Request {
     }
 }
 
-/// Whether a finished change did what was asked for. Otherwise somebody has cancelled it.
+/// Whether a finished node change (a drain, removal or replacement) achieved what was requested. If not, somebody has
+/// cancelled it.
 fn has_reached_goal(action: NodeAction, accepted: &NodeChange, last: &NodeChange) -> bool {
     let has_new_disk = last.generation > accepted.generation || accepted.state == "joining";
     match action {

@@ -160,7 +160,7 @@ impl Row for GatewayRow {
 #[derive(Serialize)]
 struct ShardRow {
     shard: u16,
-    /// `None` if no reachable node leads the shard.
+    /// The id of the node that leads the shard. `None` if no reachable node leads it.
     leader: Option<u64>,
     term: u64,
     last_index: u64,

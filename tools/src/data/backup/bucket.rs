@@ -82,7 +82,8 @@ impl Bucket {
         &self.0.url
     }
 
-    /// Returns a local directory for files that are about to be uploaded. It is removed with the last clone.
+    /// Returns a local directory for files that are about to be uploaded. The directory is removed when the last clone
+    /// of this value is dropped.
     pub fn staging_dir(&self) -> &Path {
         self.0.staging.path()
     }

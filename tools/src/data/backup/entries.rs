@@ -27,7 +27,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 pub enum FetchOutcome {
     /// The entries were fetched and are part of the backup.
     Kept,
-    /// The entries are unavailable, with a human-readable reason.
+    /// The log entries are unavailable. Holds a human-readable reason.
     Missing(String),
 }
 
@@ -53,7 +53,7 @@ pub fn fetch(remote: &Remote, store: &Store, before: &Save, save: &mut Save) -> 
     Ok(FetchOutcome::Kept)
 }
 
-/// Fetches the entries of all shards. Returns a reason if some are unavailable.
+/// Fetches the log entries of all shards for a backup. If some are unavailable, returns the reason.
 fn fetch_all_shard_entries(
     remote: &Remote,
     store: &Store,
@@ -79,7 +79,7 @@ fn count_entries_between(before: &Save, save: &Save) -> u64 {
     before.shards.iter().zip(&save.shards).map(of).sum()
 }
 
-/// Fetches the entries of one shard. The inner error says why they are unavailable.
+/// Fetches one shard's log entries for a backup. Returns `Ok(Err(reason))` if those entries are unavailable.
 fn fetch_shard_entries(
     remote: &Remote,
     store: &Store,

@@ -85,7 +85,8 @@ impl Store {
         &self.root
     }
 
-    /// Adds a complete, synced file of the staging directory to the store. A backup directory has it already.
+    /// Moves a complete, synced file from the staging directory to the backup store. Does nothing if the store is a
+    /// local directory, because the file is then already in place.
     pub fn publish(&self, path: &str) -> anyhow::Result<()> {
         let Some(bucket) = &self.bucket else { return Ok(()) };
         let staged = self.root.join(path);
@@ -228,7 +229,7 @@ impl Store {
         self.root.join(LOG_ENTRIES_DIR).join(format!("{save:010}"))
     }
 
-    /// Removes the entries of a backup that was not completed.
+    /// Removes the saved log entries of a backup that was not completed.
     pub fn remove_entries(&self, save: u64) -> anyhow::Result<()> {
         remove_dir(&self.entries_dir(save))
     }

@@ -208,8 +208,8 @@ fn open_remote_snapshot(
     every_shard: bool,
     limit: Duration,
 ) -> Result<Arc<Remote>, Failure> {
-    // Taking a snapshot waits until each shard has written a segment file (with a `Seal` command). The responses are
-    // small, so the timeout needs to allow only for a busy disk, not for transfer time.
+    // Taking a snapshot waits until each shard has written a segment file (with a `Seal` command). The timeout must
+    // allow for a busy disk. It need not allow for transfer time, because the responses are small.
     let options =
         gateway::client::Options { request_timeout: Duration::from_secs(60), ..connect_options(globals, None)? };
     let (connection, _) = runtime.block_on(connect_with(admin, globals, options))?;

@@ -90,8 +90,8 @@ pub struct Retention {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Direct {
-    /// Whether the user with the lower id may send. There is one permission bit from each of the two shards that hold
-    /// the users' accounts.
+    /// Whether the user with the lower id may send, as two permission bits. Each of the two shards that hold the users'
+    /// accounts sets one bit.
     pub low: u8,
     /// Whether the user with the higher id may send. There is one permission bit from each of the two shards that hold
     /// the users' accounts.

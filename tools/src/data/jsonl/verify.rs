@@ -33,7 +33,7 @@ pub struct Verified {
     pub records_at: u64,
     /// BLAKE3 hash of all lines before the first record line.
     pub head_hash: blake3::Hash,
-    /// The latest time in the input.
+    /// The latest timestamp in the input.
     pub time: TimeMs,
     /// The highest server message id in the input.
     pub last_record: ServerMsgId,

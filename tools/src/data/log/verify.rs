@@ -190,7 +190,8 @@ impl DataDirVerifier<'_> {
             self.report_ok(VERDICT_LEFTOVER, file.path.clone(), format!("{:?}", file.role).to_lowercase());
         }
         if !journal.damaged().is_empty() {
-            // With one file unreadable, the continuity of the others cannot be checked.
+            // Stop here: if one journal file is unreadable, it is impossible to check that the others form a continuous
+            // log.
             return Ok(());
         }
         let used = || journal.files().iter().filter(|file| file.role == JournalFileRole::Used);

@@ -132,7 +132,7 @@ fn stop_on_signals() -> anyhow::Result<Arc<AtomicBool>> {
             tokio::select! { _ = interrupt.recv() => {} _ = terminate.recv() => {} }
         });
         stopping.store(true, Ordering::Relaxed);
-        // A second signal exits immediately.
+        // Exit immediately on a second signal.
         runtime.block_on(async {
             tokio::select! { _ = interrupt.recv() => {} _ = terminate.recv() => {} }
         });

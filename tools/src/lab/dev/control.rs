@@ -56,7 +56,7 @@ impl ControlPort {
         let contact =
             ControlFile { address: listener.local_addr()?, secret: format!("{:032x}", rand::random::<u128>()) };
         let file = dir.join(CONTROL_FILE_NAME);
-        // Temporary files are created with mode 0600.
+        // The temporary file is private to its owner, because `tempfile` creates it with mode 0600.
         let mut temporary = tempfile::NamedTempFile::new_in(dir)?;
         temporary.write_all(&serde_json::to_vec(&contact)?)?;
         temporary.persist(&file).with_context(|| format!("cannot write {}", file.display()))?;

@@ -71,7 +71,8 @@ impl ChildNode {
         logstore::io::private::create_dir_all(data_dir)
             .with_context(|| format!("cannot create {}", data_dir.display()))?;
         let mut command = Command::new(binary.map_or_else(std::env::current_exe, |path| Ok(path.to_owned()))?);
-        // `SKEIN_*` variables meant for another node or for client commands must not configure this one.
+        // Remove the inherited `SKEIN_*` variables. They are meant for another node or for client commands, and must
+        // not configure this node.
         for (name, _) in std::env::vars_os().filter(|(name, _)| is_skein_variable(name)) {
             command.env_remove(name);
         }

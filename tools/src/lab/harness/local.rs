@@ -54,7 +54,7 @@ pub struct LocalAddress {
     pub pid: u32,
 }
 
-/// Child processes that end with this one.
+/// Child processes that exit when this process does.
 struct ChildProcesses {
     running: Arc<Mutex<Option<RunningNodes>>>,
     /// Set once this process has finished its work and only keeps the nodes running. From then on, a stop signal is not

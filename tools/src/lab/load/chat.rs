@@ -50,7 +50,7 @@ pub struct Conversation {
     pub members: Vec<u32>,
 }
 
-/// A message of the file.
+/// One message in a chat file.
 #[derive(Clone, Copy, Debug)]
 pub struct Message {
     /// Index of the message's conversation.
@@ -69,7 +69,7 @@ pub enum ChatError {
     /// The file cannot be read.
     #[error(transparent)]
     Read(#[from] io::Error),
-    /// A line is not a message.
+    /// A line of the chat file is not a valid message.
     #[error("line {line}: {what}")]
     Line {
         /// Line number, starting at 1.
@@ -94,12 +94,12 @@ struct Line<'a> {
 }
 
 impl Chat {
-    /// Reads a file; gzip is recognised by its first bytes.
+    /// Reads a chat file. Gzip compression is recognised by the file's first bytes.
     pub fn open(path: &Path) -> Result<Chat, ChatError> {
         Chat::read(File::open(path)?)
     }
 
-    /// Reads a file's bytes.
+    /// Reads a chat file from a stream of bytes.
     pub fn read(bytes: impl Read) -> Result<Chat, ChatError> {
         parse(Text::new(bytes, FILE_BYTES_MAX)?)
     }

@@ -77,7 +77,8 @@ impl Read for FrameSocket<'_> {
             offset += 1;
             match FrameHeader::parse(&mut Cursor::new(&framing.received_header)).map_err(io::Error::other)? {
                 Some((header, length)) if header.opcode == BINARY => framing.unreceived_bytes = length as usize,
-                // The only other frame that the server sends unasked is the close frame.
+                // Stop here: apart from binary frames, the only frame that the server sends on its own is the close
+                // frame.
                 Some(_) => return Ok(kept),
                 None => continue,
             }

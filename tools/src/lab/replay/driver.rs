@@ -37,7 +37,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(20);
 pub enum Phase {
     /// All users connect.
     Connecting,
-    /// The replay creates the groups.
+    /// The groups of the chat file are being created.
     Creating,
     /// Messages are sent and received.
     Playing,
@@ -203,7 +203,7 @@ impl Driver {
         &self.chat
     }
 
-    /// Returns the group of each conversation.
+    /// Returns the group that was created on the server for each conversation of the chat file.
     pub fn groups(&self) -> &[Group] {
         &self.groups
     }

@@ -45,7 +45,7 @@ pub struct Cluster {
 struct Turnover {
     /// The spare machine: the one on which the next node will join, or on which a departing node still runs.
     spare: Node,
-    /// Gives each position a client address that outlasts its nodes.
+    /// Gives each node position (`n1`, `n2`, ...) a client address that stays the same when the node is replaced.
     load_balancer: LoadBalancer,
     /// The id of the node that joined last.
     last_id: NodeId,
@@ -127,7 +127,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Returns the client address of each position, in order.
+    /// Returns the client address of each node position (`n1`, `n2`, ...), in order. A position keeps its address when
+    /// its node is replaced.
     pub fn listen(&self) -> Vec<SocketAddr> {
         match &self.turnover {
             Some(turnover) => turnover.load_balancer.addresses(),

@@ -29,7 +29,8 @@ pub struct Sent {
     pub is_gone: bool,
 }
 
-/// One occasion on which a client saw a record: in an ack, a delivery or a final read.
+/// One occasion on which a client saw a record: in an ack, in a live delivery, or when reading the conversation back at
+/// the end of the run.
 #[derive(Clone, Copy, Debug)]
 pub struct Observation<'a> {
     /// When the record was observed.

@@ -14,7 +14,8 @@ use super::node::Node;
 
 /// The number of consecutive bytes that are inverted.
 const CORRUPT_BYTES: usize = 16;
-/// An offset within the header of a journal file's first block. The block's body may be only padding.
+/// The file offset to corrupt, which lies within the header of a journal file's first block. The header is chosen
+/// because the block's body may be only padding.
 const JOURNAL_BLOCK_OFFSET: u64 = 4096 + 16;
 
 /// A file that was corrupted. It stays open, so that no other file can get its inode number.
@@ -46,7 +47,8 @@ impl Injector {
         self.retry(|| self.with_node(replica, |node| node.ensure_gauge("skein_corrupt_segments", 0.0))).await
     }
 
-    /// Kills a node and corrupts each of its journal files. Waits until the node has new replicas.
+    /// Kills a node and corrupts each of its journal files. Then waits until the node has replaced its damaged replicas
+    /// with new ones.
     pub(super) async fn corrupt_journal(&self, replica: Replica, chance: &mut SmallRng) -> anyhow::Result<()> {
         let before = self.retry(|| self.own_report(replica)).await?;
         let corrupt = |node: &mut Node| {

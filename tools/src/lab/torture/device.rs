@@ -379,7 +379,8 @@ impl Device {
                     Ok(done) if done.seq_id != SeqId(0) => {
                         return recorder.note(user, group, id, done.seq_id, Op::Ack);
                     }
-                    // The request succeeded without changing the membership, so no record was stored.
+                    // The request succeeded without changing the membership, so no record was stored. The history
+                    // treats that as a refusal.
                     Ok(_) if is_decided => return recorder.note(user, group, id, SeqId(0), Op::Refuse),
                     Err(Error::Refused(refusal)) if is_decided && refusal.number < DEFINITE_REFUSAL_CODES_END => {
                         return recorder.note(user, group, id, SeqId(0), Op::Refuse);

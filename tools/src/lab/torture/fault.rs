@@ -16,7 +16,7 @@ pub enum FaultKind {
     KillGateway,
     /// SIGSTOP, and SIGCONT later.
     Pause,
-    /// SIGSTOP, and SIGCONT later, of a standalone gateway.
+    /// Pauses a standalone gateway with SIGSTOP, and later resumes it with SIGCONT.
     PauseGateway,
     /// A network partition that isolates a node from the other nodes, in one direction or both.
     Partition,

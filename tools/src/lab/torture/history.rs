@@ -68,7 +68,7 @@ pub enum Op {
     Ack,
     /// The message was refused: it is not in the log and never will be.
     Refuse,
-    /// The client restarted before learning the message's outcome, and nobody retries the message.
+    /// The client restarted before learning the message's outcome, and the message is never retried.
     Gone,
     /// A record arrived in a `deliver` frame.
     Push {

@@ -69,7 +69,8 @@ impl Injector {
         drop(process);
         self.until_reported(replica, |report| report.state == "drained").await?;
         sleep(lasts).await;
-        // A cancellation whose answer was lost is refused when it is repeated, so the node's state decides.
+        // If a cancellation succeeded but its response was lost, repeating it is refused. So judge success by the
+        // node's state, not by the command's result.
         self.retry(|| async move {
             let cancelled = self.run_command("cancel", node, &[]).await;
             if is_settled(&self.own_report(replica).await?) { Ok(()) } else { cancelled }

@@ -285,7 +285,8 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
     }
 }
 
-/// Fails if a client of a standalone gateway has received records on more than one connection.
+/// Checks that standalone gateways kept their clients connected. Fails if a client of such a gateway has received
+/// records on more than one connection.
 fn ensure_gateways_kept_connections(history: &History, nodes: u16) -> Outcome {
     let mut first_connections = HashMap::new();
     for event in &history.events {

@@ -303,7 +303,7 @@ impl Node {
     /// Starts a node with the id `id` on an empty data directory. It joins the cluster in `dir` through `seeds`.
     pub fn start_joining(&mut self, dir: &Path, id: NodeId, seeds: &[SocketAddr]) -> anyhow::Result<()> {
         self.wipe()?;
-        // An older release cannot join a running cluster.
+        // Run the current binary, because an older release cannot join a running cluster.
         self.binary = None;
         self.of.prepare_to_join(dir, id, seeds)?;
         self.spawn()

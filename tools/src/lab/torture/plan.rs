@@ -58,7 +58,7 @@ pub struct PlanOptions {
     pub gateways: u16,
     /// The kinds of fault to use.
     pub kinds: Vec<FaultKind>,
-    /// Shortest pause or partition.
+    /// Minimum duration of a process pause or network partition.
     pub lasts_min: Duration,
     /// Longest pause or partition; at most [`FAULT_DURATION_MAX`].
     pub lasts_max: Duration,

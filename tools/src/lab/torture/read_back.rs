@@ -87,7 +87,7 @@ impl ReplicaReader<'_> {
         }
     }
 
-    /// Records the unread counts from the user's conversation list.
+    /// Reads the unread counts from the user's conversation list, and adds them to the run's history.
     async fn record_unread_counts(&self, rooms: &[Room]) -> anyhow::Result<()> {
         let mut after = Bytes::new();
         loop {

@@ -30,7 +30,7 @@ pub(super) async fn fetch_from_any(urls: Vec<Url>, options: &Options) -> Result<
 }
 
 fn http_client(options: &Options) -> Result<Client, String> {
-    // Without TLS options, no certificate is trusted.
+    // If the options have no TLS settings, use an empty set of root certificates, so that no server is trusted.
     let tls = options.tls.clone().map_or_else(|| Tls::with_roots(RootCertStore::empty()), Ok)?;
     let builder = Client::builder()
         .tls_backend_preconfigured(tls.client_config())

@@ -45,7 +45,8 @@ pub fn is_url(server: &str) -> bool {
     server.starts_with("http://") || server.starts_with("https://")
 }
 
-/// Returns the gateways of `server`, best first: the current list or, if nobody answers, the remembered one.
+/// Returns the gateways of `server`, best first. Fetches the current list, and falls back to the cached list if no
+/// server responds.
 pub async fn list_gateways(server: &str, options: &Options) -> Result<Vec<ListedGateway>, Error> {
     let urls = parse_urls(server)?;
     current_or_remembered(server, urls.clone(), &with_required_tls(&urls, options.clone())?).await

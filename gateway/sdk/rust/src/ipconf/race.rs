@@ -1,6 +1,7 @@
-//! Staggered attempts, as in Happy Eyeballs (RFC 8305).
+//! Staggered attempts to connect to several gateways, as in Happy Eyeballs (RFC 8305).
 //!
-//! The first attempt has a head start, so that the server's ranking decides unless a gateway is slow for this client.
+//! The first attempt has a head start. So the gateway that the server ranked first is used, unless it is slow for this
+//! client.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The health of a node's disk and files, and scrubs.
+//! The health of a node's disk and files, and scrubs (checks of all stored files for corruption).
 
 use skein_ids::NodeId;
 use skein_protocol::operation::Operation;

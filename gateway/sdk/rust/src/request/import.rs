@@ -16,7 +16,7 @@ pub struct ImportLook {
     pub users: Vec<User>,
     /// The existing accounts that already have one of the requested names.
     pub names: Vec<User>,
-    /// Those of the requested conversations that already exist on the server.
+    /// The requested conversations that already exist on the server.
     pub conversations: Vec<ImportPlace>,
 }
 

@@ -14,7 +14,8 @@ pub enum NodeAction {
     Drain,
     /// Drains the node, and then takes it out of the cluster for good.
     Remove(NodeMedia),
-    /// Removes the node once its replacement has caught up: the given node, or else the next one that joins.
+    /// Removes the node once its replacement has caught up. The replacement is the given node or, with `None`, the next
+    /// node that joins.
     Replace(Option<NodeId>, NodeMedia),
     /// Ends the node's drain, removal or replacement.
     Cancel,
@@ -44,7 +45,7 @@ pub struct NodeChange {
     pub stage: String,
     /// Whether this node has no membership change, such as a drain or removal, in progress.
     pub is_finished: bool,
-    /// The number of shards whose members match the cluster's current plan.
+    /// The number of shards whose Raft members match the cluster's current replica placement plan.
     pub shards_done: u32,
     /// The number of shards, including the one that stores the cluster map.
     pub shards: u32,

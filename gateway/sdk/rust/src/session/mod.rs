@@ -149,8 +149,8 @@ impl Ticket {
         self.settle().await
     }
 
-    /// Like `settled`, but borrows the ticket so it can be awaited alongside other futures. Do not call it again after
-    /// it has returned.
+    /// Like `settled`, waits for the message's outcome, but borrows the ticket so it can be awaited alongside other
+    /// futures. Do not call it again after it has returned.
     pub async fn settle(&mut self) -> Result<SendOutcome, Error> {
         (&mut self.0).await.map_err(|_| Error::Closed { reason: "the session ended".into() })
     }
@@ -162,7 +162,7 @@ impl Session {
         Session::start_observed(server, options, tokens, Box::new(())).await
     }
 
-    /// Like `start`, with an observer of every push.
+    /// Like `start`, but also passes every server push to an observer.
     pub async fn start_observed(
         server: &str,
         options: SessionOptions,

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::{Refusal, SendOutcome};
 
-/// Shorter stalls are normal for a busy server and are not reported.
+/// A stall is reported only after it has lasted this long. Shorter stalls are normal for a busy server.
 const STALL_REPORT_DELAY: Duration = Duration::from_secs(1);
 
 /// Tracks whether sends are making progress.

@@ -19,7 +19,8 @@ pub struct Receipt {
     pub delivered: SeqId,
     /// The seq_id up to which the member has read. 0 if not reported.
     pub read: SeqId,
-    /// Set in the user's own receipts when their settings for the conversation changed, on this or another device.
+    /// The user's new settings for the conversation. Set only in the user's own receipts, when the settings were
+    /// changed on this or another device.
     pub kept: Option<Kept>,
 }
 

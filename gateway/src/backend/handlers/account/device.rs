@@ -125,8 +125,8 @@ pub(crate) async fn enforce_device_limits(core: Arc<LocalCore>, user: UserId) {
     }
 }
 
-/// Delay before device limits are enforced. Long enough for two devices that connect to two nodes at once to see each
-/// other.
+/// Delay before device limits are enforced. If two devices connect to two nodes at once, this is long enough for each
+/// node to learn of the other device.
 const DEVICE_LIMIT_DELAY: Duration = Duration::from_millis(200);
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! Decides what becomes of the media files of a node that is removed. Files in a local directory are not replicated, so
-//! the operator must copy them to an heir or give them up.
+//! Decides what happens to the media files of a node that is removed. Files in a local directory are not replicated, so
+//! the operator must either copy them to another node (the heir) or accept their loss.
 //!
-//! An heir is checked against a sample of the files. That finds a forgotten or misplaced copy, but not every missing
-//! file.
+//! The heir is checked for a sample of the files. That detects a copy that was forgotten or put in the wrong place, but
+//! not every missing file.
 
 use std::time::Duration;
 
@@ -37,7 +37,8 @@ pub(super) async fn disposition(
         )),
         (Some(heir), false) => require_copies(core, node, heir).await.map(|()| MediaDisposition::Heir(heir)),
         (None, true) => Ok(MediaDisposition::GivenUp),
-        // All nodes use the same kind of store, so a node that does not answer has no directory either.
+        // All nodes use the same kind of media store. This node has no local media directory, so the node being removed
+        // has none either, and need not be asked.
         (None, false) if core.local_media.is_none() => Ok(MediaDisposition::NoFiles),
         (None, false) => match stored_on(core, node, Vec::new()).await {
             Some(sample) if sample.is_empty() => Ok(MediaDisposition::NoFiles),

@@ -160,7 +160,7 @@ fn scalar_schema(kind: &Kind) -> Json {
     match kind {
         Kind::Bool => json!({"type": "boolean"}),
         Kind::String => json!({"type": "string"}),
-        // The format `int32` is signed, so it would be too small.
+        // Use the format `int64`, because `int32` is signed and cannot hold every `u32`.
         Kind::Uint32 => json!({"type": "integer", "format": "int64", "minimum": 0, "maximum": u32::MAX}),
         Kind::Sint32 => json!({"type": "integer", "format": "int32", "minimum": i32::MIN, "maximum": i32::MAX}),
         Kind::Fixed64 => json!({"type": "string", "pattern": DECIMAL_PATTERN}),

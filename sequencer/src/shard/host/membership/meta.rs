@@ -136,7 +136,8 @@ impl Membership {
     }
 }
 
-/// The map in the state of the local replica. It may be newer than the published one.
+/// The cluster map as the local replica of the meta shard has applied it. It may be newer than the map that this node
+/// last published to its subscribers.
 pub(super) fn applied_map(meta: &Shard) -> Option<Arc<ClusterMap>> {
     meta.read(|state, _| state.cluster_map().cloned())
 }
@@ -147,7 +148,7 @@ pub(super) async fn current_map(meta: &Shard) -> Option<Arc<ClusterMap>> {
     applied_map(meta)
 }
 
-/// The peer list that follows from a map.
+/// Derives the peer list from a cluster map.
 pub(super) fn peer_list(map: &ClusterMap) -> PeerList {
     let peer =
         |record: &NodeRecord| ClusterNode { node: record.node, address: record.address.clone(), key: record.key };

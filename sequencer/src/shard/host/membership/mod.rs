@@ -51,7 +51,7 @@ pub(crate) struct MemberIdentity {
     /// The format level of the data directory. During an upgrade, it is raised before the shards' format levels are.
     pub(crate) level: NodeLevel,
     pub(crate) peers: PeerDirectory,
-    /// This node's address, if it is no longer the one that its peers know.
+    /// This node's new address, if it differs from the one that its peers know.
     pub(crate) new_address: Option<String>,
     /// The fingerprint of the keys that sign tokens.
     pub(crate) common: String,
@@ -201,8 +201,8 @@ impl Sequencer {
         self.membership.as_ref().map_or_else(|| watch::channel(None).1, |membership| membership.map.subscribe())
     }
 
-    /// Completes once the cluster has removed this node. No shard counts on its replicas any more, so the caller may
-    /// delete them after [`Sequencer::shutdown`]. Never completes on a standalone node.
+    /// Completes once the cluster has removed this node. No shard then depends on this node's replicas, so the caller
+    /// may delete them after [`Sequencer::shutdown`]. Never completes on a standalone node.
     pub async fn until_removed(&self) {
         match &self.membership {
             Some(membership) => membership.until_removed().await,

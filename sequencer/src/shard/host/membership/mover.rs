@@ -1,4 +1,5 @@
-//! The mover: changes the Raft membership of one shard, at its leader, until it matches the plan.
+//! The mover: a task on a shard's leader that changes the shard's Raft membership, one step at a time, until it matches
+//! the replica placement plan.
 //!
 //! ```text
 //!   read the membership --> read the plan (linearizable) --> one step, on the condition that membership and term
@@ -8,11 +9,11 @@
 //!
 //! Invariants:
 //!
-//! - No step of an older plan takes effect after a shard has reported a plan as reached. Before the report, the leader
-//!   commits the membership once more. A step that was decided earlier then fails its condition, and a step that is
-//!   decided later reads that plan or a newer one.
+//! - No step of an older plan takes effect after a shard has reported that it matches a plan. Before that report, the
+//!   leader commits the membership once more. A step that was decided earlier then fails, because it requires an
+//!   unchanged membership. A step that is decided later is based on the reported plan or a newer one.
 //! - A learner becomes a voter only when it has caught up, and the voters change only if a majority of the new set
-//!   answers. A change therefore does not stall a shard that was serving.
+//!   responds. A change therefore does not stall a shard that was serving.
 
 use std::collections::BTreeSet;
 

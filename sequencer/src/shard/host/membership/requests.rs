@@ -16,7 +16,7 @@ use crate::rpc::{Admission, JoinCall, JoinError};
 use crate::shard::{Sequencer, Shard};
 use crate::{Command, Level, MapStep, NodeHealth, Outcome, PeerList, runtime};
 
-/// How often a write is attempted when other writers get in between.
+/// Maximum number of attempts to update the cluster map when concurrent updates conflict with this one.
 const WRITE_ATTEMPTS_MAX: usize = 16;
 /// When a membership change is validated, a node that does not answer within this time counts as down.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -128,8 +128,9 @@ impl Membership {
     }
 }
 
-/// Applies `rule` to the current map and stores the result, if that differs. Returns the new map, or the rule's refusal.
-/// `None` if the meta shard is unavailable, in which case the write may or may not have happened.
+/// Applies the function `rule` to the current cluster map, and stores the result if it differs. Returns the new map, or
+/// the refusal that `rule` returned. Returns `None` if the meta shard (which holds the map) is unavailable. In that
+/// case the write may or may not have happened.
 pub(super) async fn update_map<E>(
     meta: &Shard,
     rule: impl Fn(&ClusterMap) -> Result<ClusterMap, E>,

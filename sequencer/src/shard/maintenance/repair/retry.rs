@@ -17,7 +17,8 @@ use crate::{Error, Result};
 /// The delay before the first retry. It doubles up to `RETRY_DELAY_MAX`.
 const RETRY_DELAY_INITIAL: Duration = Duration::from_millis(5);
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(80);
-/// How long a read is retried although no node has an intact file. A peer may still have the block that it needs.
+/// How long a read is retried even if no node has an intact copy of the whole file. A peer may still have the one block
+/// that the read needs.
 const WAIT_MIN: Duration = Duration::from_secs(1);
 /// Maximum time for which a read of a corrupt segment is retried.
 const WAIT_MAX: Duration = Duration::from_secs(5);

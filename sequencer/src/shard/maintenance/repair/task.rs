@@ -143,8 +143,8 @@ impl RepairTask {
         self.fetcher.write(verify).await
     }
 
-    /// Tries the other nodes in turn, and returns the one that supplied the replacement. On failure, returns the most
-    /// promising of their errors.
+    /// Asks the other nodes in turn for a replacement of a corrupt segment, and returns the node that supplied it. If
+    /// all of them fail, returns the error that leaves the best chance of a later repair (the greatest `RepairError`).
     async fn replace(&self, segment: &Arc<Segment>) -> Result<NodeId, RepairError> {
         let manifests = self.fetcher.peers.manifests(self.core.shard()).await;
         let mut error =
@@ -198,7 +198,8 @@ impl RepairTask {
         repairs.failed.lock().insert(path, failed);
     }
 
-    /// Runs forever. Fetches the blocks that readers could not read from every peer. The readers verify them.
+    /// Runs forever. When readers cannot read a block of a local segment file, fetches a copy of that block from every
+    /// peer. The readers verify the copies.
     async fn supply_blocks(&self) {
         loop {
             let mut requests = Vec::new();

@@ -120,9 +120,9 @@ fn has_unfinished_compaction(shard: &Shard) -> bool {
     shard.read(|state, records| merge::unfinished_merges(state.layout(), records.sealed().manifest()).next().is_some())
 }
 
-/// Builds the commands that rewrite the segments listed in `due`. A rewrite drops all data whose removal is recorded in
-/// a segment so far. If earlier merges are unfinished, no rewrite is built: the result is a `Seal` command if they are
-/// all waiting for one, and otherwise empty.
+/// Builds the commands that rewrite the segments listed in `due`. A rewrite drops all data whose removal has been
+/// recorded in a segment so far. If earlier merges are unfinished, no rewrite is built. The result is then a `Seal`
+/// command if all those merges are waiting for one, and otherwise empty.
 fn build_rewrite_commands(shard: &Shard, due: &[&SegmentAwaitingRewrite], is_forced: bool) -> Vec<Command> {
     if due.is_empty() && !is_forced {
         return Vec::new();

@@ -2,9 +2,9 @@
 //! the state store (the on-disk B-tree of state rows).
 //!
 //! Invariants: a shard updates its manifest (the list of its segments) one change at a time, so neither a new segment
-//! nor a merge is lost. Unfinished merges are found again by comparing the manifest with the segments that the log's
-//! commands call for (the layout). A failed merge changes nothing and is reported in the shard's status. A failed sync
-//! is fatal for the node, as in the journal.
+//! nor a merge is lost. Unfinished merges are found by comparing the manifest with the layout: the segments that should
+//! exist according to the log's commands. A failed merge changes nothing and is reported in the shard's status. A
+//! failed sync is fatal for the node, as in the journal.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -46,7 +46,7 @@ struct ReplicaWithErasedData {
 /// The shards that share a node's journal. A journal file is released only when all of them have purged it.
 struct JournalUsers<'a> {
     data: &'a [Arc<Shard>],
-    /// The meta shard, once it has been founded.
+    /// The meta shard, which holds the cluster map. Set once that shard has been created.
     meta: &'a OnceLock<Arc<Shard>>,
 }
 

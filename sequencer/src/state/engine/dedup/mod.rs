@@ -56,7 +56,8 @@ struct Generation {
     /// The number of this generation (the message ids between two `Seal` commands). The `Seal` that ends it has the
     /// same number.
     number: u64,
-    /// The index of the entry just before the generation's first entry.
+    /// The index of the log entry just before this generation. A generation holds the message ids between two `Seal`
+    /// commands.
     after: LogIndex,
     /// The position, in the sequence of all accepted message ids, of the first id in this generation (the ids between
     /// two `Seal` commands).

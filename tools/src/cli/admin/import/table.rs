@@ -64,7 +64,7 @@ struct Header {
 }
 
 impl Header {
-    /// Finds the first row with a name column.
+    /// Finds the header row: the first row in which a cell is the title of the account name column.
     fn find_in_text(text: &str) -> Option<Header> {
         text.lines().take(HEADER_LINES_MAX).zip(1..).find_map(|(row, line)| {
             let split = |delimiter| {
@@ -78,7 +78,7 @@ impl Header {
         })
     }
 
-    /// The meaning of each column; `None` for one without a title.
+    /// Returns the field that each column holds, or `None` for a column without a title.
     fn columns(&self) -> anyhow::Result<Vec<Option<Column>>> {
         let mut columns = Vec::new();
         for title in &self.titles {

@@ -24,7 +24,8 @@ pub(super) fn check_configuration(config: &Config) -> Vec<Finding> {
     warnings.into_iter().map(|warning| Finding::new(CONFIGURATION, Verdict::Warning, warning)).collect()
 }
 
-/// Makes both checks together, because a file may be a pipe that can be read only once.
+/// Checks the configured files and the certificates. Both checks are made together, because a file may be a pipe that
+/// can be read only once.
 pub(super) fn check_files_and_certificates(config: &Config) -> Vec<Finding> {
     let report = match inspect_files(config) {
         Ok(report) => report,

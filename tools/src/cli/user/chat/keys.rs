@@ -5,7 +5,7 @@
 
 use terminput::{Event, KeyCode, KeyModifiers};
 
-/// No modifier key, to match next to `CTRL`, `ALT` and `SHIFT`.
+/// The empty set of modifier keys, for use in patterns alongside `CTRL`, `ALT` and `SHIFT`.
 pub const NONE: KeyModifiers = KeyModifiers::NONE;
 
 const ESCAPE: u8 = 0x1b;

@@ -73,7 +73,7 @@ pub async fn run(command: Command, globals: &Globals, printer: &mut Printer) -> 
     }
 }
 
-/// Creates a request id from the server's clock.
+/// Creates a request id whose timestamp comes from the server's clock.
 pub async fn request_id(connection: &Connection) -> Result<ClientMsgId, Failure> {
     Ok(MessageClock::new(connection.ping().await?, SystemTime::now()).id())
 }

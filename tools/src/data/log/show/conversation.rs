@@ -14,7 +14,7 @@ use crate::data::log::item::ItemRow;
 use crate::data::log::offline::Offline;
 use crate::data::log::unsealed;
 
-/// Maximum number of records read at a time. The next constant limits their bytes.
+/// Maximum number of records read at a time. `PAGE_BYTES_MAX` limits their total size.
 const PAGE_RECORDS_MAX: u64 = 1000;
 const PAGE_BYTES_MAX: usize = 4 << 20;
 

@@ -58,7 +58,7 @@ impl Crowd {
         self.connect_at_once(upto, DEFAULT_CONCURRENT_CONNECTS)
     }
 
-    /// Like `connect`, with `at_once` concurrent connects.
+    /// Like `connect`, but opens up to `at_once` connections concurrently.
     pub fn connect_at_once(&mut self, upto: usize, at_once: usize) -> anyhow::Result<Arrival> {
         let (mut left, processes) = (upto, self.workers.len());
         for worker in &mut self.workers {

@@ -82,7 +82,7 @@ pub enum ReceiverCommand {
     Begin(Window),
     /// Asks the receiver to report the latency of every message, in addition to the percentiles.
     KeepEach,
-    /// Sending has ended. Gives each conversation's acknowledged count and highest seq_id.
+    /// Sending has ended. Holds each conversation's number of acknowledged messages and its highest seq_id.
     Finish(Vec<(u64, u64)>),
 }
 

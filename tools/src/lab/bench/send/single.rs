@@ -13,7 +13,7 @@ use crate::lab::load::latency::{Latency, Percentiles};
 use crate::lab::load::poll::Poller;
 use crate::lab::load::wire::{Id, Link, SendAck, decode, error_of};
 
-/// The measurement ends after this duration or after `SENDS_MAX` sends.
+/// The measurement ends after this duration or after `SENDS_MAX` sends, whichever comes first.
 const MEASURE_DURATION: Duration = Duration::from_millis(700);
 const SENDS_MAX: u32 = 5_000;
 /// Number of initial sends to ignore, because they are slower.

@@ -37,7 +37,8 @@ impl Location {
         self.inside(|| get(http, "/readyz")).is_ok_and(|answer| answer.status == 200)
     }
 
-    /// Returns an address at this location that no process has listened on. `used` is the previous peer address.
+    /// Returns a new peer address at this network location, one that no process has listened on. `used` is the previous
+    /// peer address.
     pub fn unused_address_after(&self, used: SocketAddr) -> std::io::Result<SocketAddr> {
         match self.namespace {
             // Add 2 to skip the port after the first peer port, which is used for gateway connections.

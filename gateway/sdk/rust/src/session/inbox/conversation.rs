@@ -25,7 +25,7 @@ pub(super) struct ConversationState {
     pub gap: Option<Box<Gap>>,
 }
 
-/// A gap in the received records, starting at `next`.
+/// A gap in the received records, starting at the next expected seq_id (`next`).
 pub(super) struct Gap {
     pub held: BTreeMap<u64, Record>,
     pub due_ms: u64,

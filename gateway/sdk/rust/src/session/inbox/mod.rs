@@ -105,7 +105,7 @@ pub struct Inbox {
 /// This connection's progress through catch-up.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CatchUpPhase {
-    /// At least one slot (shard) has not caught up yet.
+    /// At least one shard has not finished its catch-up yet.
     InProgress,
     /// The server has finished the catch-up for every shard, but some records may still be missing.
     Received,

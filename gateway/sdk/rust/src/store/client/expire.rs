@@ -15,7 +15,7 @@ impl Worker {
             let due_in = self.shared.with_store(Store::next_expiry_in_ms).await?.map(Duration::from_millis);
             let wait = due_in.unwrap_or(Duration::MAX).min(CHECK_INTERVAL_MAX);
             if !wait.is_zero() {
-                // Both a wake-up and a timeout lead to the next check.
+                // Ignore the result: the next check for expired messages follows after either a wake-up or a timeout.
                 let _ = tokio::time::timeout(wait, self.shared.wake_expire.notified()).await;
             } else if self.shared.with_store(Store::remove_expired).await? {
                 self.report(Update::Expired).await;

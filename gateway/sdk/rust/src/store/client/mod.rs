@@ -250,7 +250,7 @@ impl Worker {
         self.shared.link.send_replace(None);
         self.shared.stop.cancel();
         let Err(error) = ended;
-        // A send error only means that the application dropped `Updates`.
+        // Ignore a send error: it only means that the application has dropped `Updates`.
         let _ = self.updates.send(Err(error)).await;
     }
 

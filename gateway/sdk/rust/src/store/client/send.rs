@@ -10,7 +10,7 @@ use super::{StoreError, Update, Worker};
 use crate::Ticket;
 use crate::store::QueueId;
 
-/// Maximum number of messages that one transaction takes from the queue or settles.
+/// Maximum number of messages that one database transaction takes from the send queue, or whose outcomes it stores.
 const BATCH_MESSAGES_MAX: usize = 256;
 /// Maximum number of submitted messages that may await their outcome. Further messages stay queued in the local store.
 const WAITING_TICKETS_MAX: usize = 1024;

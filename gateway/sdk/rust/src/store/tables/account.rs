@@ -1,4 +1,5 @@
-//! The store's owner, the offset of the server's clock, and the session cursor.
+//! Stores which user the local store belongs to, the offset of the server's clock, and the session cursor (the sync
+//! position).
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -61,10 +61,10 @@ impl Store {
         })
     }
 
-    /// Returns the first `limit` messages that have no outcome yet and follow the message `after`.
+    /// Returns the first `limit` queued messages after the message `after` that have no outcome yet.
     ///
-    /// A message that was queued under a wrong clock gets a new id. That cannot duplicate the message, because the
-    /// server has refused every attempt to send it with an id from the future.
+    /// A message that was queued while this device's clock was wrong gets a new id. That cannot duplicate the message:
+    /// its old id had a timestamp in the future, so the server has refused every attempt to send it.
     pub(in crate::store) fn prepare_unsent(
         &self,
         after: Option<QueueId>,
@@ -101,7 +101,8 @@ impl Store {
 }
 
 impl Tables<'_> {
-    /// Removes from the send queue the message that `record` stores. `record` is one that the user sent.
+    /// Removes a message from the send queue once the server has stored it. `record` is the stored message, which this
+    /// user sent.
     pub(super) fn dequeue_confirmed_message(&self, record: &Record) -> Result<(), StoreError> {
         let sql = "DELETE FROM queue WHERE conversation = ?1 AND client_msg_id = ?2";
         self.execute(sql, (record.conversation.to_bytes(), record.client_msg_id.0.to_be_bytes()))

@@ -22,7 +22,7 @@ use crate::Record;
 /// matching across punctuation. It is a Unicode private-use character, because FTS5 indexes those and no query can
 /// contain one.
 const PHRASE_BOUNDARY_MARKER: char = '\u{e000}';
-/// The number of characters of a query that are used.
+/// Maximum number of characters of a search query that are used.
 const QUERY_CHARS_MAX: usize = 256;
 
 impl Store {

@@ -1,6 +1,6 @@
-//! The state of the full-screen chat. It reads the store, but never writes to it and makes no request.
+//! The state of the full-screen chat. It reads the local message store, but never writes to it and makes no request.
 //!
-//! Invariant: what was read from the store is read again before the first frame after a change.
+//! Invariant: after the store changes, its data is read again before the next frame is drawn.
 
 use std::cmp::Reverse;
 

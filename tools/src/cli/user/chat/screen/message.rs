@@ -213,7 +213,8 @@ impl<'a> RowWriter<'a> {
         Ok(())
     }
 
-    /// Writes the message that a reply quotes. The stored message is preferred, because the sender chooses the quote.
+    /// Writes the message that a reply quotes. The locally stored original is preferred over the quoted text, because
+    /// the reply's sender can put anything in the quote.
     fn write_quote(&mut self, conversation: ConversationId, extras: &Extras) -> Result<(), StoreError> {
         let Some(quote) = &extras.reply_to else { return Ok(()) };
         let text = match self.store.message(conversation, SeqId(quote.seq_id))? {

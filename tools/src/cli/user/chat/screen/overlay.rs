@@ -1,4 +1,4 @@
-//! The pages that cover the conversations: the conversation switcher, search, and pages of text.
+//! The overlays that are drawn on top of the conversations: the conversation switcher, search, and pages of text.
 
 use logstore::id::{ConversationId, SeqId};
 use skein_client::store::{Store, StoreError};
@@ -13,7 +13,7 @@ const RESULTS_MAX: u32 = 100;
 /// The number of characters before the match at which a search result's excerpt begins.
 const EXCERPT_LEAD_CHARS: usize = 16;
 
-/// A page that covers the conversations.
+/// A page that is drawn on top of the conversations.
 pub enum Overlay {
     Picker(Picker),
     Page(TextPage),

@@ -92,7 +92,8 @@ pub async fn load_older(client: Client, conversation: ConversationId) -> Result<
     }
 }
 
-/// Converts an error of the store's client. An error of the server gets its usual advice and exit code.
+/// Converts an error from the client of the local message store to a command failure. An error that came from the
+/// server gets the same advice and exit code as in other commands.
 pub fn to_failure(error: StoreError) -> Failure {
     match error {
         StoreError::Client(error) => error.into(),

@@ -94,7 +94,7 @@ fn build_status_bar(app: &App, width: usize) -> Line<'static> {
     spread(false, Span::styled(text, style), Span::styled(hint, MUTED), width)
 }
 
-/// Returns the keys that matter now, in versions from long to short.
+/// Returns hints about the keyboard shortcuts that apply now, in several versions from longest to shortest.
 fn list_hints(app: &App) -> &'static [&'static str] {
     match (&app.overlay, &app.mode) {
         (Some(Overlay::Picker(_)), _) => &["↑↓ choose  Enter open  Esc close", "Esc close"],
