@@ -72,15 +72,15 @@ pub enum TailStep {
 
 /// The newest applied entries of a shard.
 pub(crate) struct Tail {
-    kept: Arc<SharedRing>,
+    kept: Arc<SharedRecentBatchRing>,
 }
 
-struct SharedRing {
-    ring: Mutex<Ring>,
+struct SharedRecentBatchRing {
+    ring: Mutex<RecentBatchRing>,
     grown: Notify,
 }
 
-struct Ring {
+struct RecentBatchRing {
     batches: VecDeque<BufferedBatch>,
     bytes: usize,
     bytes_max: usize,
@@ -105,7 +105,7 @@ struct BufferedBatch {
 impl Tail {
     /// Creates an empty tail (the buffer of recently applied entries) that keeps at most `bytes_max` bytes.
     pub(crate) fn new(bytes_max: usize) -> Tail {
-        let ring = Ring {
+        let ring = RecentBatchRing {
             batches: VecDeque::new(),
             bytes: 0,
             bytes_max,
@@ -114,7 +114,7 @@ impl Tail {
             floor: LogIndex(0),
             stopped: false,
         };
-        Tail { kept: Arc::new(SharedRing { ring: Mutex::new(ring), grown: Notify::new() }) }
+        Tail { kept: Arc::new(SharedRecentBatchRing { ring: Mutex::new(ring), grown: Notify::new() }) }
     }
 
     /// Adds the next entry. Readers are woken by [`Tail::wake`].
@@ -168,7 +168,7 @@ impl Tail {
     }
 }
 
-impl Ring {
+impl RecentBatchRing {
     fn push(&mut self, batch: Arc<TailBatch>) {
         let index = batch.applied.index;
         if self.floor.0 + self.batches.len() as u64 + 1 != index.0 {
@@ -181,12 +181,12 @@ impl Ring {
     }
 
     fn evict(&mut self) {
-        while self.is_too_large() && self.batches.len() > 1 {
+        while self.should_evict_oldest_batch() && self.batches.len() > 1 {
             self.drop_oldest_entry();
         }
     }
 
-    fn is_too_large(&self) -> bool {
+    fn should_evict_oldest_batch(&self) -> bool {
         let is_oldest_read = || self.priority_read.is_none_or(|read| read > self.floor);
         self.bytes > self.bytes_max || (self.bytes > self.share_bytes && is_oldest_read())
     }
@@ -231,7 +231,7 @@ impl Ring {
 
 /// A reader that receives one shard's log entries in order as they are applied.
 pub struct TailReader {
-    kept: Arc<SharedRing>,
+    kept: Arc<SharedRecentBatchRing>,
     after: LogIndex,
     has_priority: bool,
     /// The time at which the oldest entry returned by the last read was applied.

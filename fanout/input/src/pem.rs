@@ -43,7 +43,7 @@ pub fn blocks(text: &str) -> Vec<String> {
             rest = after;
             continue;
         }
-        let Some((block, after_block)) = split_block(after) else {
+        let Some((block, after_block)) = split_off_pem_block(after) else {
             blocks.push(format!("{BEGIN}{after}"));
             break;
         };
@@ -54,7 +54,7 @@ pub fn blocks(text: &str) -> Vec<String> {
 }
 
 /// Given the text after `-----BEGIN `, returns the strictly formatted PEM block and the text that follows the block.
-fn split_block(text: &str) -> Option<(String, &str)> {
+fn split_off_pem_block(text: &str) -> Option<(String, &str)> {
     let (label, rest) = text.split_once(DASHES)?;
     let end = format!("-----END {label}{DASHES}");
     let (body, rest) = rest.split_once(&end)?;

@@ -70,7 +70,7 @@ impl<R: Read> WideReader<R> {
     }
 
     /// Replaces `decoded` with the next characters. Leaves it empty at the end of the input.
-    fn refill(&mut self) -> io::Result<()> {
+    fn decode_next_chars(&mut self) -> io::Result<()> {
         self.decoded.clear();
         self.returned = 0;
         let mut chunk = [0; 8 << 10];
@@ -94,7 +94,7 @@ impl<R: Read> WideReader<R> {
 impl<R: Read> Read for WideReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.returned == self.decoded.len() {
-            self.refill()?;
+            self.decode_next_chars()?;
         }
         let read = (&self.decoded.as_bytes()[self.returned..]).read(buffer)?;
         self.returned += read;

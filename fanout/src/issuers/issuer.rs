@@ -147,10 +147,10 @@ impl Issuer {
 
     /// Whether a verified token was issued for signing in to this server.
     fn is_for_sign_in(&self, header: &Header, claims: &Claims) -> bool {
-        if purpose::is_notification(header.typ.as_deref(), claims) {
+        if purpose::is_logout_or_security_event(header.typ.as_deref(), claims) {
             return false;
         }
-        let Some(party) = purpose::unauthorized_party(claims, &self.options) else { return true };
+        let Some(party) = purpose::azp_client_if_not_allowed(claims, &self.options) else { return true };
         let mut logged = self.logged_parties.lock();
         if logged.len() < LOGGED_UNAUTHORIZED_CLIENTS_MAX && logged.insert(party.into()) {
             tracing::warn!(

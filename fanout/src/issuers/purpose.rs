@@ -15,7 +15,7 @@ const NOTIFICATION_TOKEN_TYPES: [&str; 3] = ["logout+jwt", "secevent+jwt", "toke
 
 /// Whether a JWT is a logout token or another notification from the issuer. Notifications may omit the `typ` header,
 /// but a security event always has an `events` object whose keys are URIs (RFC 8417, 2.2).
-pub(super) fn is_notification(typ: Option<&str>, claims: &Map<String, Value>) -> bool {
+pub(super) fn is_logout_or_security_event(typ: Option<&str>, claims: &Map<String, Value>) -> bool {
     // Media types ignore case, and may omit `application/` (RFC 7515, 4.1.9).
     let typ = typ.unwrap_or_default().to_ascii_lowercase();
     let is_uri = |name: &String| name.contains("://") || name.starts_with("urn:");
@@ -30,7 +30,10 @@ pub(super) fn is_notification(typ: Option<&str>, claims: &Map<String, Value>) ->
 /// itself in `aud`, it obtained the token for its own use, so it must be a client configured for this server (OpenID
 /// Connect Core 1.0, 3.1.3.7). Otherwise it requested the token in order to call this server, as native apps do. It is
 /// then trusted, unless `authorized_parties` is set and does not list it.
-pub(super) fn unauthorized_party<'a>(claims: &'a Map<String, Value>, options: &IssuerOptions) -> Option<&'a str> {
+pub(super) fn azp_client_if_not_allowed<'a>(
+    claims: &'a Map<String, Value>,
+    options: &IssuerOptions,
+) -> Option<&'a str> {
     let party = claims.get("azp")?.as_str().filter(|party| !party.is_empty())?;
     let is_listed = options.audience.iter().chain(&options.authorized_parties).any(|known| known == party);
     let audiences = claims.get("aud").and_then(Value::as_array);

@@ -80,7 +80,7 @@ impl ChangeSet {
                 break;
             }
             if let Some(seen) = self.changes_for_message(record) {
-                let said = seen.apply_to(source, conversation, record).await?;
+                let said = seen.apply_changes_to_message(source, conversation, record).await?;
                 if said != Changes::default() {
                     changes.insert(record.head.seq, said);
                 }
@@ -123,7 +123,7 @@ impl VisibleChanges {
     }
 
     /// Replaces the message's content with that of its newest edit, and returns its edit and reaction details.
-    async fn apply_to(
+    async fn apply_changes_to_message(
         &self,
         source: &impl RecordSource,
         conversation: ConversationId,
@@ -161,7 +161,7 @@ async fn apply_edit(
 }
 
 /// Strips the content from edit and reaction records whose target message the reader cannot see.
-pub(crate) fn strip_hidden(records: &mut [Record], visible: &VisibleRecords) {
+pub(crate) fn strip_changes_to_hidden_messages(records: &mut [Record], visible: &VisibleRecords) {
     for record in records {
         let changed = changed_by(record.head.kind, &record.body);
         if changed.is_some_and(|seq| !visible.holds(seq)) {

@@ -14,7 +14,7 @@ const ROWS_PER_BATCH: usize = 256;
 
 /// Streams the segment directory rows of conversations that have records after log index `after`, in batches, oldest
 /// segment first. Reads on a blocking thread, and only as fast as the rows are consumed.
-pub(crate) fn stream_rows(
+pub(crate) fn stream_segment_directory_rows(
     set: Arc<SegmentSet>,
     after: LogIndex,
 ) -> mpsc::Receiver<Result<Vec<DirectoryRow>, RequestError>> {
@@ -22,13 +22,13 @@ pub(crate) fn stream_rows(
     tokio::task::spawn_blocking(move || {
         // Ignore the result: sending stops early only if the channel's receiver was dropped or has already been sent
         // the error.
-        let _ = send_rows(&set, after, &send);
+        let _ = send_directory_row_batches(&set, after, &send);
     });
     receive
 }
 
 /// Sends the directory rows in batches. Returns `None` if the receiver was dropped or a read failed.
-fn send_rows(
+fn send_directory_row_batches(
     set: &SegmentSet,
     after: LogIndex,
     to: &mpsc::Sender<Result<Vec<DirectoryRow>, RequestError>>,

@@ -172,7 +172,7 @@ impl UnreadSpan {
             return UnreadCounts::default();
         }
         let at_most = self.countable.saturating_sub(self.recalled);
-        match self.count_exactly(user, conversation, source).await {
+        match self.count_unread_exactly(user, conversation, source).await {
             Ok(unread) => UnreadCounts { messages: unread.messages.min(at_most), ..unread },
             Err(error) => {
                 tracing::warn!(
@@ -185,7 +185,7 @@ impl UnreadSpan {
         }
     }
 
-    async fn count_exactly(
+    async fn count_unread_exactly(
         &self,
         user: UserId,
         conversation: ConversationId,

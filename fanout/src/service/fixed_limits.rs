@@ -13,7 +13,7 @@ use crate::outbound::settings;
 use crate::outbound::webhook;
 use crate::{Limits, extras};
 
-const _: () = assert_published(&[
+const _: () = assert_match_published_limits(&[
     ("extras_bytes", extras::EXTRAS_BYTES_MAX),
     ("preview_bytes", extras::PREVIEW_BYTES_MAX),
     ("message_mentions", extras::MENTIONS_MAX),
@@ -68,7 +68,7 @@ const _: () = assert_published(&[
 ]);
 
 /// Panics unless `Limits::FIXED` has exactly these names and values, in this order.
-const fn assert_published(enforced: &[(&str, usize)]) {
+const fn assert_match_published_limits(enforced: &[(&str, usize)]) {
     assert!(enforced.len() == Limits::FIXED.len(), "every fixed limit needs a constant that enforces it");
     let mut row = 0;
     while row < enforced.len() {

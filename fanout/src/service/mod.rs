@@ -188,7 +188,7 @@ impl Core {
 
     /// Returns the `users` that satisfy a predicate, which is evaluated on the shard that holds each user's account,
     /// with one linearizable read per shard. Invalid user ids are dropped.
-    async fn filter_users(
+    async fn filter_users_by_account_state(
         &self,
         users: &[UserId],
         is_so: impl Fn(&StateView<'_>, UserId) -> bool,

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use sequencer::state::Contact;
 use unicode_normalization::UnicodeNormalization;
 
-use crate::text::{is_safe_to_display, tag_chars};
+use crate::text::{is_safe_to_display, normalized_tag_chars};
 use crate::{Code, RequestError};
 
 /// A filter that matches one contact tag, whatever its Unicode representation.
@@ -16,11 +16,11 @@ pub(super) struct TagFilter(String);
 
 impl TagFilter {
     pub(super) fn new(tag: &str) -> TagFilter {
-        TagFilter(tag_chars(tag.trim()).collect())
+        TagFilter(normalized_tag_chars(tag.trim()).collect())
     }
 
     pub(super) fn matches(&self, stored: &str) -> bool {
-        if stored.is_ascii() { stored == self.0 } else { tag_chars(stored).eq(self.0.chars()) }
+        if stored.is_ascii() { stored == self.0 } else { normalized_tag_chars(stored).eq(self.0.chars()) }
     }
 }
 
@@ -29,7 +29,7 @@ pub(super) fn normalize_tags(tags: &[String]) -> Result<Vec<String>, RequestErro
     let most = Contact::TAGS_MAX;
     let mut distinct = BTreeMap::<String, &str>::new();
     for tag in tags.iter().map(|tag| tag.trim()) {
-        distinct.entry(tag_chars(tag).collect()).or_insert(tag);
+        distinct.entry(normalized_tag_chars(tag).collect()).or_insert(tag);
         if distinct.len() > most {
             return Err(RequestError::new(Code::TooMany, format!("too many tags: at most {most}")));
         }

@@ -19,7 +19,7 @@ use super::hub::{Generation, Hub};
 use super::{Attachment, Subscription};
 use crate::RequestError;
 use crate::read::blocks::Blocks;
-use crate::read::changes::strip_hidden;
+use crate::read::changes::strip_changes_to_hidden_messages;
 use crate::read::newest::SortTimeSearch;
 use crate::read::pages::{ReadBudget, RecordSource, newest_first};
 use crate::read::quotes::strip_stale_quotes;
@@ -43,7 +43,7 @@ const READS_PER_YIELD: usize = 64;
 const PREFETCHES_PER_YIELD: usize = 32;
 
 /// A snapshot of a shard's state, taken when a connection's subscription to that shard took effect.
-pub(super) struct Fence {
+pub(super) struct SubscriptionSnapshot {
     announcement: Subscription,
     shard: ShardId,
     as_of: LogIndex,
@@ -65,7 +65,7 @@ pub(super) struct Fence {
     pub generation: Generation,
 }
 
-impl Fence {
+impl SubscriptionSnapshot {
     /// Adds the connection to the shard's subscribers and captures what changed after its cursor. Returns `None` and
     /// does nothing if some of the required state is not in memory.
     pub fn set(
@@ -75,7 +75,7 @@ impl Fence {
         hub: &Mutex<Hub>,
         announcement: Subscription,
         backlog_records: u64,
-    ) -> Option<Fence> {
+    ) -> Option<SubscriptionSnapshot> {
         let Subscription { user, cursor, .. } = announcement;
         let members = state.conversations_of(user);
         let changed = changed_conversations_newest_first(state, user, &members, cursor);
@@ -99,11 +99,11 @@ impl Fence {
         if !state.is_complete() {
             return None;
         }
-        let subscribers = members.iter().filter_map(|(id, member)| membership_in(*id, member));
+        let subscribers = members.iter().filter_map(|(id, member)| current_group_membership(*id, member));
         let generation = hub.lock().announce(announcement.listener(), user, subscribers);
         let (as_of, sealed) = (state.applied(), held.sealed().clone());
         let backlog_bytes = BACKLOG_BYTES_MAX / Bucket::COUNT * state.buckets_owned() as usize;
-        Some(Fence {
+        Some(SubscriptionSnapshot {
             announcement,
             shard,
             as_of,
@@ -233,7 +233,7 @@ pub(super) fn conversation_if_changed<'a>(
 
 /// If this is a group and the user is currently a member, returns the group and the seq_id from which they receive its
 /// records.
-pub(super) fn membership_in(id: ConversationId, member: &MemberRow) -> Option<(ConversationId, SeqId)> {
+pub(super) fn current_group_membership(id: ConversationId, member: &MemberRow) -> Option<(ConversationId, SeqId)> {
     let current = member.intervals.last().filter(|i| i.end.is_none() && is_group(id))?;
     Some((id, current.join.max(member.visible_from)))
 }
@@ -297,7 +297,7 @@ async fn read_missed_records(
     let backlog = missed.visible_ranges(source, of, sealed, cursor).await?.newest(most);
     let mut records = newest_first(source, of.0, &backlog, budget).await?;
     records.reverse();
-    strip_hidden(&mut records, of.1);
+    strip_changes_to_hidden_messages(&mut records, of.1);
     strip_stale_quotes(&mut records, missed.upkeep.as_deref(), || source.now());
     Ok(records)
 }

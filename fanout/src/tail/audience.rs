@@ -41,7 +41,7 @@ pub(super) type Listeners = SmallVec<[Listener; 1]>;
 
 /// The users subscribed to one shard, and the groups they are in.
 #[derive(Default)]
-pub(super) struct Audience {
+pub(super) struct ShardSubscribers {
     users: PrefetchMap<UserId, SubscribedUser>,
     groups: PrefetchMap<ConversationId, GroupSubscribers>,
 }
@@ -53,7 +53,7 @@ struct SubscribedUser {
     groups: SmallVec<[ConversationId; 1]>,
 }
 
-impl Audience {
+impl ShardSubscribers {
     /// Whether there are no subscribers.
     pub fn is_empty(&self) -> bool {
         self.users.is_empty()
@@ -101,7 +101,7 @@ impl Audience {
 
     /// Merges the subscribers of `other` into this set. Both sets must belong to the same shard and be up to date with
     /// the same log entry.
-    pub fn take_in(&mut self, other: Audience) {
+    pub fn take_in(&mut self, other: ShardSubscribers) {
         let mut known = HashSet::new();
         for (user, announced) in other.users.into_rows() {
             if self.users.get(user).is_some() {
@@ -285,7 +285,7 @@ mod tests {
         Listener { gateway: GatewayId(1), connection: ConnectionId(connection) }
     }
 
-    fn recipients(audience: &mut Audience, conversation: ConversationId, seq: u64) -> Vec<u64> {
+    fn recipients(audience: &mut ShardSubscribers, conversation: ConversationId, seq: u64) -> Vec<u64> {
         let mut heard = Vec::new();
         let lists = audience.for_each_recipient(conversation, SeqId(seq), |l| heard.push(l.connection.0));
         heard.extend(lists.iter().flat_map(|(_, crowd)| crowd.connections()).map(|connection| connection.0));
@@ -293,13 +293,13 @@ mod tests {
         heard
     }
 
-    fn remove_gateway(audience: &mut Audience, gateway: u64) {
+    fn remove_gateway(audience: &mut ShardSubscribers, gateway: u64) {
         audience.forget(GatewayId(gateway), &audience.users_at(GatewayId(gateway)));
     }
 
     #[test]
     fn a_direct_message_reaches_all_connections_of_both_users_without_a_subscriber_list() {
-        let mut audience = Audience::default();
+        let mut audience = ShardSubscribers::default();
         audience.announce(listener(1), ANN, std::iter::empty());
         audience.announce(listener(2), BEN, std::iter::empty());
         audience.announce(listener(3), BEN, std::iter::empty());
@@ -310,7 +310,7 @@ mod tests {
 
     #[test]
     fn the_leave_record_is_the_last_that_a_leaver_receives() {
-        let mut audience = Audience::default();
+        let mut audience = ShardSubscribers::default();
         audience.announce(listener(1), ANN, [(GROUP, SeqId(1))].into_iter());
         assert_eq!(recipients(&mut audience, GROUP, 4), vec![1]);
         audience.leave(GROUP, ANN);
@@ -320,7 +320,7 @@ mod tests {
 
     #[test]
     fn a_second_subscription_before_a_leave_is_dispatched_does_not_remove_the_first_connection() {
-        let mut audience = Audience::default();
+        let mut audience = ShardSubscribers::default();
         audience.announce(listener(1), ANN, [(GROUP, SeqId(1))].into_iter());
         // A second device subscribes after the leave record is applied but before it is dispatched.
         audience.announce(listener(2), ANN, std::iter::empty());
@@ -329,7 +329,7 @@ mod tests {
 
     #[test]
     fn membership_records_older_than_a_subscription_do_not_change_it() {
-        let mut audience = Audience::default();
+        let mut audience = ShardSubscribers::default();
         // At the time of subscribing, the user had joined at record 1, left at 4 and rejoined at 8.
         audience.announce(listener(1), ANN, [(GROUP, SeqId(8))].into_iter());
         audience.join(GROUP, ANN, SeqId(1));
@@ -341,7 +341,7 @@ mod tests {
 
     #[test]
     fn a_lost_gateway_removes_only_its_own_connections() {
-        let mut audience = Audience::default();
+        let mut audience = ShardSubscribers::default();
         let elsewhere = Listener { gateway: GatewayId(2), connection: ConnectionId(9) };
         audience.announce(listener(1), ANN, [(GROUP, SeqId(1))].into_iter());
         audience.announce(elsewhere, ANN, std::iter::empty());
@@ -354,7 +354,7 @@ mod tests {
 
     #[test]
     fn a_reconnected_gateway_keeps_its_connections_when_its_first_link_ends() {
-        let mut audience = Audience::default();
+        let mut audience = ShardSubscribers::default();
         let again = Listener { gateway: GatewayId(2), ..listener(1) };
         audience.announce(listener(1), ANN, [(GROUP, SeqId(1))].into_iter());
         audience.announce(again, ANN, std::iter::empty());
@@ -369,7 +369,7 @@ mod tests {
 
     #[test]
     fn merged_audiences_keep_the_subscriptions_of_both() {
-        let (mut audience, mut other) = (Audience::default(), Audience::default());
+        let (mut audience, mut other) = (ShardSubscribers::default(), ShardSubscribers::default());
         // `audience` reflects a later state than `other`: in between, Ann left the group and rejoined, and Ben left.
         audience.announce(listener(1), ANN, [(GROUP, SeqId(9))].into_iter());
         audience.announce(listener(2), BEN, std::iter::empty());
@@ -388,7 +388,7 @@ mod tests {
 
     #[test]
     fn a_late_detach_removes_only_its_own_connection() {
-        let mut audience = Audience::default();
+        let mut audience = ShardSubscribers::default();
         audience.announce(listener(1), ANN, [(GROUP, SeqId(1))].into_iter());
         audience.announce(listener(2), ANN, [(GROUP, SeqId(1))].into_iter());
         audience.detach(listener(1), ANN);

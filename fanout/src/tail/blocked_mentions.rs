@@ -29,7 +29,7 @@ const _: () = assert!(
 
 /// The mention and quote fields of a message's metadata (`Extras`). Decoding only these fields avoids copying any text.
 #[derive(Message)]
-struct Addressees {
+struct MentionAndQuoteFields {
     #[prost(fixed64, repeated, tag = "2")]
     mentions: Vec<u64>,
     #[prost(bool, tag = "3")]
@@ -71,7 +71,8 @@ pub(super) async fn find_blocked_mentions(tail: &ShardTail, batch: &TailBatch) -
 
 /// The ids of the subscribed users whom a message mentions or replies to.
 fn mentioned_or_quoted_subscribers(tail: &ShardTail, head: &RecordHead, body: &[u8]) -> Vec<u64> {
-    let Ok(Addressees { mut mentions, mentions_all, reply_to }) = Addressees::decode(extras::split(head.kind, body).0)
+    let Ok(MentionAndQuoteFields { mut mentions, mentions_all, reply_to }) =
+        MentionAndQuoteFields::decode(extras::split(head.kind, body).0)
     else {
         return Vec::new();
     };

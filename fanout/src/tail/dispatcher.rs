@@ -17,9 +17,9 @@ type Sink = Arc<dyn TailSink>;
 
 /// The gateways that receive deliveries from this node. There are only a few, and just one in a single-node deployment.
 #[derive(Default)]
-pub(super) struct Sinks(RwLock<SmallVec<[(GatewayId, Sink); 1]>>);
+pub(super) struct GatewayDeliverySinks(RwLock<SmallVec<[(GatewayId, Sink); 1]>>);
 
-impl Sinks {
+impl GatewayDeliverySinks {
     /// Adds a gateway, replacing any with the same id.
     pub fn add(&self, gateway: GatewayId, sink: Sink) {
         let mut sinks = self.0.write();
@@ -62,7 +62,7 @@ pub(super) async fn run_dispatcher(
     tail: Arc<ShardTail>,
     mut reader: TailReader,
     mut joining: mpsc::Receiver<ResumingConnections>,
-    sinks: Arc<Sinks>,
+    sinks: Arc<GatewayDeliverySinks>,
     mut stop: watch::Receiver<bool>,
 ) {
     let latency = metrics::histogram!("skein_commit_to_delivery_seconds");
@@ -98,7 +98,7 @@ pub(super) async fn run_dispatcher(
     }
 }
 
-async fn dispatch(tail: &ShardTail, batch: &Arc<TailBatch>, sinks: &Sinks) {
+async fn dispatch(tail: &ShardTail, batch: &Arc<TailBatch>, sinks: &GatewayDeliverySinks) {
     tail.idle.subscribe_parked(tail.id, &batch.applied.placed, &tail.hub);
     let is_heard = !tail.hub.lock().is_empty();
     // Skip reading the privacy restrictions if nobody is subscribed. A connection that subscribes after the check above
@@ -112,7 +112,7 @@ async fn dispatch(tail: &ShardTail, batch: &Arc<TailBatch>, sinks: &Sinks) {
     }
 }
 
-pub(super) fn send_to_gateways(deliveries: Deliveries, sinks: &Sinks) {
+pub(super) fn send_to_gateways(deliveries: Deliveries, sinks: &GatewayDeliverySinks) {
     for (gateway, delivery) in deliveries {
         sinks.with(gateway, |sink| sink.deliver(delivery));
     }
@@ -121,7 +121,7 @@ pub(super) fn send_to_gateways(deliveries: Deliveries, sinks: &Sinks) {
 /// Makes all connections resubscribe. This is rare: it happens at the end of an import, which creates conversations
 /// without dispatching any record. Only by resubscribing do connected users learn of those conversations and get added
 /// to their subscriber lists.
-fn resubscribe_all(tail: &ShardTail, index: LogIndex, sinks: &Sinks) {
+fn resubscribe_all(tail: &ShardTail, index: LogIndex, sinks: &GatewayDeliverySinks) {
     tail.hub.lock().reset();
     sinks.for_each_sink(|sink| sink.reset(tail.id, index));
 }

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use sequencer::state::{StateView, ask_for_rows_of};
 use smallvec::SmallVec;
 
-use super::attach::{conversation_if_changed, is_group, membership_in};
+use super::attach::{conversation_if_changed, current_group_membership, is_group};
 use super::{Hub, Listener, ShardTail, Tails};
 
 /// The maximum number of conversations examined per subscription, about 0.2 ms of work.
@@ -117,7 +117,7 @@ pub(super) fn subscribe_if_unchanged(
         if conversation_if_changed(state, id, user, member, cursor).is_some() {
             return None;
         }
-        subscribers.extend(membership_in(id, member));
+        subscribers.extend(current_group_membership(id, member));
     }
     state.is_complete().then(|| {
         hub.lock().announce(listener, user, subscribers.into_iter());

@@ -27,14 +27,14 @@ use crate::yield_now;
 /// Tracks which of this node's shards have an incomplete Bloom filter of their members.
 #[derive(Default)]
 pub(super) struct IncompleteMembershipFilters {
-    open: Mutex<IncompleteMemberFilters>,
+    open: Mutex<OpenFilterGaps>,
     /// A bitmask ([`ShardMask`]) of the shards whose membership filters are incomplete.
     lanes: AtomicU64,
     opened: Notify,
 }
 
 #[derive(Default)]
-struct IncompleteMemberFilters {
+struct OpenFilterGaps {
     /// For each shard whose Bloom filter of members is incomplete, the id of the latest occasion on which the filter
     /// missed log entries.
     gaps: BTreeMap<ShardId, MembershipFilterGapId>,
@@ -74,7 +74,7 @@ impl IncompleteMembershipFilters {
         ShardMask(self.lanes.load(Ordering::Acquire))
     }
 
-    fn publish_incomplete_shards_mask(&self, open: &IncompleteMemberFilters) {
+    fn publish_incomplete_shards_mask(&self, open: &OpenFilterGaps) {
         let lanes = open.gaps.keys().fold(ShardMask::default(), |lanes, shard| lanes | ShardMask::of(*shard));
         self.lanes.store(lanes.0, Ordering::Release);
     }
@@ -92,7 +92,7 @@ impl IncompleteMembershipFilters {
 
 /// Runs forever. Each time a shard's membership filter (a Bloom filter of the users with conversations there) becomes
 /// incomplete, makes one attempt to complete it by scanning the shard's members.
-pub(super) async fn close_gaps_forever(sequencer: Arc<Sequencer>, idle: Arc<IdleSubscribers>) {
+pub(super) async fn run_filter_repair_loop(sequencer: Arc<Sequencer>, idle: Arc<IdleSubscribers>) {
     let mut tried = MembershipFilterGapId::default();
     loop {
         let (gap, id) = idle.gaps.wait_for_next_gap(tried).await;

@@ -11,7 +11,7 @@ use sequencer::{CommittedRecord, CursorMoved, TailBatch};
 use smallvec::SmallVec;
 
 use super::attach::is_group;
-use super::audience::{Audience, Listener};
+use super::audience::{Listener, ShardSubscribers};
 use super::privacy::RecipientRestrictions;
 use super::{Delivery, GatewayId, LargeGroupSubscribers, Target};
 use crate::read::blocks::Blocks;
@@ -37,7 +37,7 @@ pub struct Generation(u64);
 #[derive(Default)]
 pub struct Hub {
     shard: ShardId,
-    audience: Audience,
+    audience: ShardSubscribers,
     generation: Generation,
 }
 
@@ -53,7 +53,7 @@ impl Hub {
     }
 
     /// Returns the subscribers.
-    pub(super) fn audience(&self) -> &Audience {
+    pub(super) fn audience(&self) -> &ShardSubscribers {
         &self.audience
     }
 
@@ -87,7 +87,7 @@ impl Hub {
     /// Drops all subscribers. Used when log entries were evicted from memory before they were dispatched, because the
     /// joins and leaves in them are then unknown.
     pub fn reset(&mut self) {
-        self.audience = Audience::default();
+        self.audience = ShardSubscribers::default();
         self.generation.0 += 1;
     }
 
@@ -141,7 +141,7 @@ impl Hub {
             previous = message;
         }
         for (cursor, others) in batch.applied.cursors.iter().zip(&privacy.receipts) {
-            each_receipt_recipient(&mut self.audience, cursor, others.as_ref(), |l| {
+            for_each_receipt_recipient(&mut self.audience, cursor, others.as_ref(), |l| {
                 out.add_receipt_recipient(cursor, l)
             });
         }
@@ -179,7 +179,7 @@ impl Hub {
     ) -> SmallVec<[(GatewayId, ReceiptsOut); 1]> {
         let mut out: SmallVec<[(GatewayId, ReceiptsOut); 1]> = SmallVec::new();
         for (cursor, others) in cursors.iter().zip(others) {
-            each_receipt_recipient(&mut self.audience, cursor, others.as_ref(), |l| {
+            for_each_receipt_recipient(&mut self.audience, cursor, others.as_ref(), |l| {
                 let at = find_or_insert_gateway(&mut out, l.gateway, ReceiptsOut::default);
                 let out = &mut out[at].1;
                 push_receipt(&mut out.receipts, &mut out.connections, cursor, l.connection);
@@ -199,7 +199,7 @@ impl Hub {
     }
 
     /// Returns the connections of the group members who satisfy `is_wanted`, grouped by gateway.
-    pub(super) fn listeners_where(
+    pub(super) fn member_connections_matching(
         &self,
         group: ConversationId,
         is_wanted: impl Fn(UserId) -> bool,
@@ -263,8 +263,8 @@ fn decode_membership_body(record: &CommittedRecord) -> Option<MembershipBody> {
 /// Calls `tell` for each connection that receives a receipt. The user's own connections always do. If `others` holds a
 /// block list, so do the connections of the other members who are not on that list. Changes to private conversation
 /// settings go only to the user's own connections.
-fn each_receipt_recipient(
-    audience: &mut Audience,
+fn for_each_receipt_recipient(
+    audience: &mut ShardSubscribers,
     cursor: &CursorMoved,
     others: Option<&Blocks>,
     mut tell: impl FnMut(Listener),

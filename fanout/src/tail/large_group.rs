@@ -124,7 +124,7 @@ impl SubscriberLists {
             self.0.len() - 1
         });
         self.0[at].count += 1;
-        self.0[at].record_change(listener.connection, true);
+        self.0[at].record_subscriber_change(listener.connection, true);
     }
 
     /// Removes a connection that was added earlier. A gateway with no connections left is dropped.
@@ -134,7 +134,7 @@ impl SubscriberLists {
         if self.0[at].count == 0 {
             self.0.swap_remove(at);
         } else {
-            self.0[at].record_change(listener.connection, false);
+            self.0[at].record_subscriber_change(listener.connection, false);
         }
     }
 
@@ -159,7 +159,7 @@ impl SubscriberLists {
 }
 
 impl GatewaySubscriberList {
-    fn record_change(&mut self, connection: ConnectionId, is_there: bool) {
+    fn record_subscriber_change(&mut self, connection: ConnectionId, is_there: bool) {
         self.changes.push((connection, is_there));
         if self.changes.len() > CHANGES_BEFORE_REBUILD_MIN.max(self.crowd.connections.len() / 4) {
             self.current_subscribers();

@@ -49,8 +49,8 @@ pub use presence::{Device, DeviceClass, Presence, PresenceStatus, Presences};
 pub use resume::Resume;
 pub use watches::Watches;
 
-use attach::{Fence, prefetch_subscription_state};
-use dispatcher::Sinks;
+use attach::{SubscriptionSnapshot, prefetch_subscription_state};
+use dispatcher::GatewayDeliverySinks;
 use idle_subscribers::IdleSubscribers;
 use membership_filter::ShardMask;
 use resume::ResumingConnections;
@@ -183,7 +183,7 @@ pub struct Tails {
     /// The delivery state of each shard, in ascending order of shard id.
     tails: Vec<Arc<ShardTail>>,
     idle: Arc<IdleSubscribers>,
-    sinks: Arc<Sinks>,
+    sinks: Arc<GatewayDeliverySinks>,
     /// The channel for receipts that must be forwarded to connections on other nodes.
     others: OnceLock<mpsc::Sender<CursorMoved>>,
     presences: Presences,
@@ -225,7 +225,7 @@ impl Tails {
     /// Starts one dispatcher task per shard, and the member scan that fills the membership Bloom filters.
     pub fn start(sequencer: Arc<Sequencer>, limits: Arc<Limits>) -> Arc<Tails> {
         let (stop, mut stopped) = watch::channel(false);
-        let (sinks, idle) = (Arc::new(Sinks::default()), Arc::new(IdleSubscribers::new()));
+        let (sinks, idle) = (Arc::new(GatewayDeliverySinks::default()), Arc::new(IdleSubscribers::new()));
         let (mut tails, mut tasks) = (Vec::new(), Vec::new());
         for shard in sequencer.shards() {
             let ((joining, joins), id, from) = (mpsc::channel(RESUMING_GATEWAYS_MAX), shard.id(), shard.applied());
@@ -251,7 +251,7 @@ impl Tails {
             tails.push(tail);
         }
         let clock = sequencer.clock();
-        let surveys = filter_gaps::close_gaps_forever(sequencer, Arc::clone(&idle));
+        let surveys = filter_gaps::run_filter_repair_loop(sequencer, Arc::clone(&idle));
         tasks.push(tokio::spawn(async move {
             tokio::select! {
                 () = surveys => {}
@@ -319,7 +319,7 @@ impl Tails {
         tail.wait_for_replica(announcement.cursor, CATCH_UP_WAIT).await?;
         prefetch_subscription_state(&tail.shard, announcement).await;
         let fence = tail.shard.look(|state, unsealed| {
-            Fence::set(shard, state, unsealed, &tail.hub, announcement, self.limits.attach_records)
+            SubscriptionSnapshot::set(shard, state, unsealed, &tail.hub, announcement, self.limits.attach_records)
         });
         let gone = || {
             RequestError::later(

@@ -27,8 +27,8 @@ use sequencer::state::StateView;
 use sequencer::{TailBatch, TailStep};
 use tokio::sync::oneshot;
 
-use super::attach::{is_group, membership_in};
-use super::dispatcher::{Sinks, send_to_gateways};
+use super::attach::{current_group_membership, is_group};
+use super::dispatcher::{GatewayDeliverySinks, send_to_gateways};
 use super::privacy::RecipientRestrictions;
 use super::{GatewayId, Hub, Listener, ShardMask, ShardTail, Tails};
 
@@ -104,7 +104,12 @@ impl Tails {
 }
 
 impl ShardTail {
-    async fn resume(&self, resume: &Resume, after: LogIndex, sinks: &Sinks) -> Result<LogIndex, MissedEntries> {
+    async fn resume(
+        &self,
+        resume: &Resume,
+        after: LogIndex,
+        sinks: &GatewayDeliverySinks,
+    ) -> Result<LogIndex, MissedEntries> {
         let missed = || MissedEntries(self.shard.applied());
         self.wait_for_replica(after, RESUME_WAIT).await.map_err(|_| missed())?;
         let hub = self.rebuild_subscriptions_at_index(resume, after).await.ok_or_else(missed)?;
@@ -153,13 +158,18 @@ impl ShardTail {
 /// Returns a user's groups, each with the seq_id of the record at which the user's membership began.
 pub(super) fn memberships_of(state: &StateView<'_>, user: UserId) -> Vec<(ConversationId, SeqId)> {
     let groups = state.places_of(user).into_iter().filter(|id| is_group(*id));
-    groups.filter_map(|id| membership_in(id, state.member(id, user)?)).collect()
+    groups.filter_map(|id| current_group_membership(id, state.member(id, user)?)).collect()
 }
 
 impl ResumingConnections {
     /// Delivers the log entries that these connections have missed, up to and including `upto`. That entry has already
     /// been dispatched to the other connections.
-    async fn catch_up(&mut self, tail: &ShardTail, upto: LogIndex, sinks: &Sinks) -> Result<(), MissedEntries> {
+    async fn catch_up(
+        &mut self,
+        tail: &ShardTail,
+        upto: LogIndex,
+        sinks: &GatewayDeliverySinks,
+    ) -> Result<(), MissedEntries> {
         let mut reader = tail.shard.tail(self.upto);
         while self.upto < upto {
             let entries = match reader.try_next() {
@@ -183,7 +193,7 @@ impl ResumingConnections {
 
     /// Adds the connections that are moving here from another replica to the shard's subscribers. The dispatcher calls
     /// this between two log entries.
-    pub(super) async fn merge_into_shard_subscribers(mut self, tail: &ShardTail, sinks: &Sinks) {
+    pub(super) async fn merge_into_shard_subscribers(mut self, tail: &ShardTail, sinks: &GatewayDeliverySinks) {
         let dispatched = tail.last_dispatched();
         let caught_up = self.catch_up(tail, dispatched, sinks).await;
         let ResumingConnections { gateway, hub: joining, done, .. } = self;

@@ -43,7 +43,7 @@ impl Tails {
             let mut members = subscribed_members(tail, conversation);
             members.retain(|&member| !own.has(member) && blocks_of(member).is_some_and(|blocks| !blocks.has(user)));
             members.sort_unstable();
-            tail.hub.lock().listeners_where(conversation, |member| members.binary_search(&member).is_ok())
+            tail.hub.lock().member_connections_matching(conversation, |member| members.binary_search(&member).is_ok())
         } else {
             tail.hub.lock().listeners(conversation)
         };

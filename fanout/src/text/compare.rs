@@ -24,7 +24,7 @@ pub fn fold_name(name: &str) -> String {
 }
 
 /// The normalized characters by which a tag is compared. The comparison is case-sensitive.
-pub(crate) fn tag_chars(tag: &str) -> impl Iterator<Item = char> {
+pub(crate) fn normalized_tag_chars(tag: &str) -> impl Iterator<Item = char> {
     visible_chars(tag).nfkc()
 }
 
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn tags_differ_by_case_and_by_flag_emoji_but_not_by_unicode_form() {
-        let is_same = |one, other| tag_chars(one).eq(tag_chars(other));
+        let is_same = |one, other| normalized_tag_chars(one).eq(normalized_tag_chars(other));
         assert!(is_same("caf\u{e9}", "cafe\u{301}") && is_same("\u{2764}", "\u{2764}\u{fe0f}") && is_same("ｶﾞ", "ガ"));
         assert!(!is_same("Work", "work"));
         let england = "🏴\u{e0067}\u{e0062}\u{e0065}\u{e006e}\u{e0067}\u{e007f}";

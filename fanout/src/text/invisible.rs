@@ -66,7 +66,7 @@ impl InvisibleChar {
             '\u{200d}' if is_emoji(base) && is_emoji(next) => true,
             // In Persian, a zero-width non-joiner also separates a suffix from a Latin word or a number, so check the
             // next character too.
-            '\u{200c}' | '\u{200d}' => uses_joiners(base) || uses_joiners(next),
+            '\u{200c}' | '\u{200d}' => is_joiner_sensitive_letter(base) || is_joiner_sensitive_letter(next),
             '\u{200e}' | '\u{200f}' | '\u{61c}' => self.has_right_to_left,
             '\u{180b}'..='\u{180f}' => script == Script::Mongolian,
             // Allow a zero-width space in these scripts: they have no spaces between words, and their keyboards offer
@@ -117,7 +117,7 @@ fn is_emoji(c: char) -> bool {
 }
 
 /// Whether this is a letter of a cursive or Indic script, whose shape a joiner can change.
-fn uses_joiners(c: char) -> bool {
+fn is_joiner_sensitive_letter(c: char) -> bool {
     let is_cursive = [JoiningType::DualJoining, JoiningType::RightJoining].contains(&JoiningType::for_char(c));
     c.is_alphabetic() && (is_cursive || IndicSyllabicCategory::for_char(c) != IndicSyllabicCategory::Other)
 }

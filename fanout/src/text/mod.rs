@@ -13,6 +13,6 @@ mod escape;
 mod invisible;
 
 pub use compare::{fold_name, normalize_password};
-pub(crate) use compare::{tag_chars, visible_chars};
+pub(crate) use compare::{normalized_tag_chars, visible_chars};
 pub use escape::{escape_output, escape_value, is_terminal_control};
 pub(crate) use invisible::{has_only_needed_invisibles, is_safe_to_display};

@@ -117,7 +117,7 @@ impl AuditDetails {
         match value {
             Value::List(items) => items.iter().for_each(|item| self.add_value(name, field, item)),
             Value::Message(inner) => self.add_message(&format!("{name}."), inner),
-            _ => self.push(name, recorded_text(field, value)),
+            _ => self.push(name, format_audit_value(field, value)),
         }
     }
 
@@ -133,7 +133,7 @@ impl AuditDetails {
     }
 }
 
-fn recorded_text(field: &FieldDescriptor, value: &Value) -> String {
+fn format_audit_value(field: &FieldDescriptor, value: &Value) -> String {
     match value {
         Value::Bool(flag) => flag.to_string(),
         Value::U32(number) => number.to_string(),
@@ -144,7 +144,7 @@ fn recorded_text(field: &FieldDescriptor, value: &Value) -> String {
             Ok(id) => format!("{:032x}", u128::from_be_bytes(id)),
             Err(_) => OMITTED.into(),
         },
-        Value::String(text) if is_name_field(field) && is_plain_name(text) => text.clone(),
+        Value::String(text) if is_name_field(field) && is_valid_key_or_webhook_name(text) => text.clone(),
         _ => OMITTED.into(),
     }
 }
@@ -154,7 +154,7 @@ fn is_name_field(field: &FieldDescriptor) -> bool {
 }
 
 /// Whether a text could be the name of a key or a webhook. A service key that was pasted in place of its name is not.
-fn is_plain_name(text: &str) -> bool {
+fn is_valid_key_or_webhook_name(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-' || byte == b'_';
     text.len() <= NAME_BYTES_MAX && text.bytes().all(is_allowed) && !text.starts_with("sksvc_")
 }

@@ -46,7 +46,7 @@ impl Core for LocalCore {
 
     fn send(&self, sender: UserId, origin: ConnectionId, messages: Vec<Outgoing>, done: Done) {
         if sender == SYSTEM_USER {
-            auditor::record_sends(self, &messages);
+            auditor::audit_admin_system_messages(self, &messages);
         }
         self.services.messages.send(sender, origin, messages, done);
     }

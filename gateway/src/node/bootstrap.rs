@@ -86,7 +86,7 @@ pub fn found_cluster(config: &Config, wanted: u16, now: &str) -> Result<ClusterF
 
 /// Returns the cluster that a data directory belongs to, waiting until all of the cluster's nodes have ids. Returns
 /// `None` for a standalone node.
-pub(super) async fn resolve_cluster(
+pub(super) async fn wait_for_cluster_of_data_dir(
     config: &Config,
     lock: &DataDir,
     certificates: &Certificates,
@@ -214,14 +214,15 @@ async fn request_join_until_all_joined(
 ) -> Result<Joined, StartError> {
     let (key, mut there) = (client.request.key, 0);
     loop {
-        let register = match client.until_answered(patience).await? {
+        let register = match client.retry_until_admitted_or_refused(patience).await? {
             Joined::Founding(register) => register,
             Joined::Running(admission) => {
-                return pin_cluster(dir, key, cluster, admission.cluster).map(|()| Joined::Running(admission));
+                return record_or_check_admitting_cluster(dir, key, cluster, admission.cluster)
+                    .map(|()| Joined::Running(admission));
             }
             other => return Ok(other),
         };
-        pin_cluster(dir, key, cluster, register.cluster)?;
+        record_or_check_admitting_cluster(dir, key, cluster, register.cluster)?;
         if register.is_complete() {
             return Ok(Joined::Founding(register));
         }
@@ -283,7 +284,12 @@ fn load_or_create_join_key(dir: &Path) -> Result<(u128, Option<HistoryId>), Star
 }
 
 /// Records which cluster first admitted this node, and fails if a different cluster responds later.
-fn pin_cluster(dir: &Path, key: u128, known: &mut Option<HistoryId>, cluster: HistoryId) -> Result<(), StartError> {
+fn record_or_check_admitting_cluster(
+    dir: &Path,
+    key: u128,
+    known: &mut Option<HistoryId>,
+    cluster: HistoryId,
+) -> Result<(), StartError> {
     match *known {
         Some(known) if known == cluster => Ok(()),
         Some(known) => Err(StartError::new(

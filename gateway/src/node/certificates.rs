@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use rustls::ServerConfig;
 use sequencer::PeerTls;
 
-use super::validity::{CertificateReport, Validity};
+use super::validity::{CertificateReport, CertificateValidityPeriod};
 use crate::config::{ClusterTlsConfig, Config, TlsConfig};
 use crate::edge::tls::{self, ReplaceableCertificate, TlsError};
 
@@ -24,7 +24,7 @@ const TLS_TOGGLE_ERROR: &str = "turning TLS on or off needs a restart";
 pub(super) struct Certificates {
     client: Option<Arc<ReplaceableCertificate>>,
     peers: Option<PeerTls>,
-    validities: Mutex<Vec<Validity>>,
+    validities: Mutex<Vec<CertificateValidityPeriod>>,
 }
 
 impl Certificates {
@@ -97,7 +97,7 @@ impl Certificates {
 
     /// Installs new certificates by calling `install`, unless that would replace a valid certificate with one that has
     /// expired or is not yet valid.
-    fn replace(&self, new: Vec<Validity>, install: impl FnOnce()) -> Result<(), String> {
+    fn replace(&self, new: Vec<CertificateValidityPeriod>, install: impl FnOnce()) -> Result<(), String> {
         let (now, mut current) = (SystemTime::now(), self.validities.lock());
         let was_valid = |key: &str| current.iter().any(|old| old.key == key && old.is_valid(now));
         if let Some(worse) = new.iter().find(|one| !one.is_valid(now) && was_valid(one.key)) {
@@ -116,7 +116,7 @@ impl Certificates {
         for validity in self.validities.lock().iter_mut() {
             let expiry = validity.expiry_seconds() as f64;
             metrics::gauge!("skein_certificate_expiry_timestamp_seconds", "key" => validity.key).set(expiry);
-            match validity.take_warning(now) {
+            match validity.take_validity_warning_if_due(now) {
                 Some(warning) if validity.is_valid(now) => tracing::warn!("{warning}"),
                 Some(warning) => tracing::error!("{warning}"),
                 None => {}
@@ -133,17 +133,23 @@ async fn monitor_expiry(certificates: Weak<Certificates>) {
     }
 }
 
-fn load_client_port_tls(config: &TlsConfig) -> Result<(Option<Arc<ServerConfig>>, Vec<Validity>), TlsError> {
+fn load_client_port_tls(
+    config: &TlsConfig,
+) -> Result<(Option<Arc<ServerConfig>>, Vec<CertificateValidityPeriod>), TlsError> {
     if config.cert.as_os_str().is_empty() {
         return Ok((None, Vec::new()));
     }
     let (server, chain) = tls::server_config_and_chain(&config.cert, &config.key)?;
-    Ok((Some(server), Vec::from_iter(Validity::from_certificate_chain("tls.cert", &config.cert, &chain))))
+    Ok((
+        Some(server),
+        Vec::from_iter(CertificateValidityPeriod::from_certificate_chain("tls.cert", &config.cert, &chain)),
+    ))
 }
 
-fn load_peer_tls(config: &ClusterTlsConfig) -> Result<(Option<PeerTls>, Vec<Validity>), TlsError> {
+fn load_peer_tls(config: &ClusterTlsConfig) -> Result<(Option<PeerTls>, Vec<CertificateValidityPeriod>), TlsError> {
     let Some(peers) = tls::peer_tls(config)? else { return Ok((None, Vec::new())) };
-    let own = Validity::from_certificate_chain("cluster.tls.cert", &config.cert, &peers.certificates());
-    let authority = Validity::from_ca_certificates("cluster.tls.ca", &config.ca, &peers.authorities());
+    let own =
+        CertificateValidityPeriod::from_certificate_chain("cluster.tls.cert", &config.cert, &peers.certificates());
+    let authority = CertificateValidityPeriod::from_ca_certificates("cluster.tls.ca", &config.ca, &peers.authorities());
     Ok((Some(peers), own.into_iter().chain(authority).collect()))
 }

@@ -211,7 +211,7 @@ impl DataDir {
     /// Records in the lock file which process holds the directory.
     pub fn set_owner(&mut self, owner: &Owner) -> Result<(), DataDirError> {
         let text = toml::to_string(owner).expect("an Owner serializes to TOML");
-        self.rewrite_lock(text.as_bytes()).map_err(io("write", &self.path.join(LOCK_FILE)))
+        self.overwrite_lock_file(text.as_bytes()).map_err(io("write", &self.path.join(LOCK_FILE)))
     }
 
     /// Returns the node's identity, creating it on first use.
@@ -232,7 +232,7 @@ impl DataDir {
         &self.path
     }
 
-    fn rewrite_lock(&mut self, bytes: &[u8]) -> std::io::Result<()> {
+    fn overwrite_lock_file(&mut self, bytes: &[u8]) -> std::io::Result<()> {
         self.lock.set_len(0)?;
         self.lock.rewind()?;
         self.lock.write_all(bytes)?;

@@ -16,7 +16,7 @@ use crate::edge::session::Gateway;
 
 /// Starts IPConf (the service that tells clients which gateway to use) in a process with the core role. `listen` is the
 /// address of the client port.
-pub(super) fn start_on_node(
+pub(super) fn start_ipconf_on_core_node(
     config: &Config,
     listen: SocketAddr,
     http: &HttpServer,
@@ -26,7 +26,7 @@ pub(super) fn start_on_node(
     if config.has_role(RoleName::Gateway) {
         let sequencer = Arc::downgrade(&core.sequencer);
         let can_store = move || sequencer.upgrade().is_some_and(|it| !it.is_read_only() && it.waiting_for().is_none());
-        list_own_gateway(config, listen, http, gateway, can_store);
+        register_own_gateway_listing(config, listen, http, gateway, can_store);
     }
     if !core.sequencer().nodes().is_empty() {
         http.spawn_until_closed(fetch_listings_from_peers(Arc::downgrade(core)));
@@ -34,7 +34,7 @@ pub(super) fn start_on_node(
 }
 
 /// Starts IPConf in a standalone gateway. `listen` is the address of the client port.
-pub(super) fn start_on_gateway(
+pub(super) fn start_ipconf_on_gateway(
     config: &Config,
     listen: SocketAddr,
     http: &HttpServer,
@@ -44,11 +44,11 @@ pub(super) fn start_on_gateway(
     let cores = Arc::downgrade(cores);
     let followed = cores.clone();
     let can_store = move || followed.upgrade().is_some_and(|it| matches!(it.followed(), UpstreamCoreNode::Core(..)));
-    list_own_gateway(config, listen, http, gateway, can_store);
-    http.spawn_until_closed(RemoteCore::keep_exchanging_listings(cores, http.directory.clone()));
+    register_own_gateway_listing(config, listen, http, gateway, can_store);
+    http.spawn_until_closed(RemoteCore::run_gateway_listing_exchange_loop(cores, http.directory.clone()));
 }
 
-fn list_own_gateway(
+fn register_own_gateway_listing(
     config: &Config,
     listen: SocketAddr,
     http: &HttpServer,
@@ -58,26 +58,26 @@ fn list_own_gateway(
     let (section, zone, gateway) = (config.ipconf.clone(), config.cluster.zone.clone(), Arc::downgrade(gateway));
     let (http_addr, scheme) = (http.addr, if config.tls.https { "wss" } else { "ws" });
     let growth = Mutex::new(GrowthMeter::default());
-    http.directory.list_own(move |requested_host| {
+    http.directory.set_own_listing_source(move |requested_host| {
         let gateway = gateway.upgrade()?;
         let connections = gateway.connections() as u64;
         let growth = growth.lock().measure(connections, Instant::now());
         let websocket = reachable_address(http_addr, requested_host).map(|it| format!("{scheme}://{it}/v1/ws"));
         Some(Listing {
             id: gateway.id(),
-            tcp: configured_or(&section.tcp, reachable_address(listen, requested_host)),
-            websocket: configured_or(&section.websocket, websocket),
+            tcp: configured_or_derived_address(&section.tcp, reachable_address(listen, requested_host)),
+            websocket: configured_or_derived_address(&section.websocket, websocket),
             zone: zone.clone(),
             networks: section.networks.clone(),
             weight: section.weight,
             connections,
             growth,
-            health: gateway.listing_health(can_store()),
+            health: gateway.health_for_gateway_selection(can_store()),
         })
     });
 }
 
-fn configured_or(configured: &str, derived: Option<String>) -> String {
+fn configured_or_derived_address(configured: &str, derived: Option<String>) -> String {
     if configured.is_empty() { derived.unwrap_or_default() } else { configured.to_owned() }
 }
 

@@ -41,7 +41,7 @@ impl From<JoinFailure> for StartError {
 
 impl JoinClient {
     /// Repeats the request until a node admits or refuses this node, for at most `patience`.
-    pub(super) async fn until_answered(&self, patience: Duration) -> Result<Joined, JoinFailure> {
+    pub(super) async fn retry_until_admitted_or_refused(&self, patience: Duration) -> Result<Joined, JoinFailure> {
         let (began, mut last_reason) = (Instant::now(), String::new());
         loop {
             let why = match self.ask_each_node().await.map_err(JoinFailure::Refused)? {

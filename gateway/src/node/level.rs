@@ -21,7 +21,7 @@ pub(super) fn directory_level_handle(dir: &Path, identity: &Identity) -> NodeLev
 }
 
 /// Brings `node.toml` and the shards to the same format level, and logs the features that still need a cluster upgrade.
-pub(super) async fn reconcile(node: &NodeLevel, sequencer: &Sequencer) -> Result<(), StartError> {
+pub(super) async fn reconcile_format_levels(node: &NodeLevel, sequencer: &Sequencer) -> Result<(), StartError> {
     // A node that was down during a cluster upgrade learns the new format level from the shard leader. If the leader
     // does not respond, the node continues with the level it already has.
     if let Some(shard) = sequencer.shards().first().filter(|_| node.get() < Level::NEWEST) {

@@ -6,7 +6,7 @@ use crate::config::{MemoryPlan, resident_bytes};
 use crate::edge::http::{self, MemoryStatus};
 
 /// Logs the memory budget and any warnings about it, and publishes the budget as a metric.
-pub(super) fn report_budget(plan: &MemoryPlan) {
+pub(super) fn log_and_export_memory_budget(plan: &MemoryPlan) {
     tracing::info!(budget = %plan.budget(), source = plan.source(), "memory budget");
     plan.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     http::metrics::install_recorder();

@@ -188,7 +188,7 @@ impl Node {
         drop((open_providers(&config)?, open_issuers(&config, Arc::new(SystemClock))?));
         let (keys, certificates) =
             (keys::open(&config)?, Certificates::load(&config.tls, &config.cluster.tls)?.start_expiry_monitor());
-        let cluster = bootstrap::resolve_cluster(&config, &lock, &certificates, &now).await?;
+        let cluster = bootstrap::wait_for_cluster_of_data_dir(&config, &lock, &certificates, &now).await?;
         let identity = match (&cluster, lock.known_identity()?) {
             (Some(_), None) => {
                 return Err(inconsistent_cluster_files_error(
@@ -217,7 +217,7 @@ impl Node {
         sequencer.limit_memory(plan.shard_memory_budget());
         let scrub_interval = Some(ready.config.sequencer.scrub_interval.0).filter(|interval| !interval.is_zero());
         sequencer.schedule_scrubs(scrub_interval, ready.config.sequencer.scrub_bytes_per_second.0);
-        level::reconcile(&ready.level, &sequencer).await?;
+        level::reconcile_format_levels(&ready.level, &sequencer).await?;
         ready.serve(journal, written, sequencer).await
     }
 
@@ -318,7 +318,7 @@ impl PreparedNode {
         let client_port = is_gateway.then(|| Port::bind(config.listen, "listen")).transpose()?;
         let gateways_port = config.core.listen.map(|listen| Port::bind(listen, "core.listen")).transpose()?;
         let client_addr = client_port.as_ref().or(gateways_port.as_ref()).map_or(config.listen, |port| port.addr);
-        memory::report_budget(plan);
+        memory::log_and_export_memory_budget(plan);
         let status = Arc::new(StatusSource::new(&config, plan, &identity, client_addr));
         let asked = status.clone();
         let http_server =
@@ -389,7 +389,7 @@ impl PreparedNode {
         let (services, tails) = (core.services.clone(), core.tails.clone());
         let gateway = Gateway::new(core.clone(), tokens, core.limits.clone(), &config.abuse, core.clock.clone());
         core.deliver_to(&gateway);
-        ipconf::start_on_node(&config, client_addr, &http_server, &gateway, &core);
+        ipconf::start_ipconf_on_core_node(&config, client_addr, &http_server, &gateway, &core);
         let gateways = match gateways_port {
             Some(port) => Some(LinkServer::serve(port.listen()?, certificates.peer_tls_config(), core, identity.node)),
             None => None,

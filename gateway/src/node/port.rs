@@ -22,7 +22,7 @@ pub(super) struct Port {
 impl Port {
     /// Binds `addr`, which comes from the configuration key `key`.
     pub fn bind(addr: SocketAddr, key: &'static str) -> Result<Port, StartError> {
-        let refused = |error| start_error(&error, addr, key);
+        let refused = |error| port_bind_error(&error, addr, key);
         let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.map_err(refused)?;
         // Lets a restarted node bind its port while the previous process's connections linger.
         socket.set_reuseaddr(true).map_err(refused)?;
@@ -34,11 +34,11 @@ impl Port {
     /// Starts listening.
     pub fn listen(self) -> Result<TcpListener, StartError> {
         let Port { addr, key, socket } = self;
-        socket.listen(BACKLOG).map_err(|error| start_error(&error, addr, key))
+        socket.listen(BACKLOG).map_err(|error| port_bind_error(&error, addr, key))
     }
 }
 
-fn start_error(error: &std::io::Error, addr: SocketAddr, key: &str) -> StartError {
+fn port_bind_error(error: &std::io::Error, addr: SocketAddr, key: &str) -> StartError {
     // Only the configuration keys `listen` and `http` have their own command-line flags. Other keys need `--set`.
     let flag = if matches!(key, "listen" | "http") { format!("--{key}") } else { format!("--set {key}=ADDR") };
     match error.kind() {

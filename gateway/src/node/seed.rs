@@ -26,7 +26,7 @@ const REQUEST_ID_BASE: u128 = 0x0000_0000_0000_7000_8000_5eed_5eed_0000;
 pub(super) async fn seed(services: &Services) -> Result<(), RequestError> {
     let mut attempts = 1;
     loop {
-        match seed_once(services).await {
+        match try_create_demo_data(services).await {
             Err(fault) if !fault.retry_after.is_zero() && attempts < DEMO_DATA_ATTEMPTS_MAX => {
                 attempts += 1;
                 tokio::time::sleep(fault.retry_after).await;
@@ -36,7 +36,7 @@ pub(super) async fn seed(services: &Services) -> Result<(), RequestError> {
     }
 }
 
-async fn seed_once(services: &Services) -> Result<(), RequestError> {
+async fn try_create_demo_data(services: &Services) -> Result<(), RequestError> {
     let mut users = Vec::new();
     for (n, (name, password)) in (1..).zip(DEMO_ACCOUNTS) {
         users.push(find_or_register_account(services, name, password, ClientMsgId(REQUEST_ID_BASE + n)).await?);

@@ -58,7 +58,7 @@ impl GatewayNode {
         let (tls, peer_tls) = (certificates.client_port_tls(), certificates.peer_tls_config());
         let client_port = Port::bind(config.listen, "listen")?;
         let client_addr = client_port.addr;
-        super::memory::report_budget(&plan);
+        super::memory::log_and_export_memory_budget(&plan);
         let running = Arc::new(std::sync::OnceLock::new());
         let (shown, began, words) = (running.clone(), Instant::now(), initial_status(&config, &plan, client_addr));
         let status = move |_: StatusQuery| StatusPage::Gateway(status(&words, began, shown.get()));
@@ -82,7 +82,7 @@ impl GatewayNode {
         let _ = running.set((cores.clone(), Arc::downgrade(&gateway)));
         let accepting = tokio::spawn(gateway.clone().serve(client_port.listen()?, tls));
         http_server.calls.set_gateway(&gateway);
-        super::ipconf::start_on_gateway(&config, client_addr, &http_server, &gateway, &cores);
+        super::ipconf::start_ipconf_on_gateway(&config, client_addr, &http_server, &gateway, &cores);
         http_server
             .readiness
             .serve(readiness_probes(cores.clone()), "this gateway is not connected to a core node")

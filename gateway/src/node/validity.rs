@@ -16,7 +16,7 @@ const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(28 * DAY.as_secs());
 
 /// The period in which the certificates in a file are valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Validity {
+pub(super) struct CertificateValidityPeriod {
     /// The configuration key that holds the certificate file's path.
     pub key: &'static str,
     path: PathBuf,
@@ -48,14 +48,17 @@ enum ValidityState {
     Expired,
 }
 
-impl Validity {
+impl CertificateValidityPeriod {
     /// The validity period of a certificate chain, which ends when the first of its certificates expires.
     pub(super) fn from_certificate_chain(
         key: &'static str,
         path: &Path,
         chain: &[CertificateDer<'_>],
-    ) -> Option<Validity> {
-        chain.iter().filter_map(|one| Validity::of_certificate(key, path, one)).min_by_key(|one| one.not_after)
+    ) -> Option<CertificateValidityPeriod> {
+        chain
+            .iter()
+            .filter_map(|one| CertificateValidityPeriod::from_certificate(key, path, one))
+            .min_by_key(|one| one.not_after)
     }
 
     /// The validity period of a set of CA certificates. It is that of the certificate that expires last, so that an old
@@ -64,16 +67,23 @@ impl Validity {
         key: &'static str,
         path: &Path,
         roots: &[CertificateDer<'_>],
-    ) -> Option<Validity> {
-        roots.iter().filter_map(|one| Validity::of_certificate(key, path, one)).max_by_key(|one| one.not_after)
+    ) -> Option<CertificateValidityPeriod> {
+        roots
+            .iter()
+            .filter_map(|one| CertificateValidityPeriod::from_certificate(key, path, one))
+            .max_by_key(|one| one.not_after)
     }
 
-    fn of_certificate(key: &'static str, path: &Path, certificate: &CertificateDer<'_>) -> Option<Validity> {
+    fn from_certificate(
+        key: &'static str,
+        path: &Path,
+        certificate: &CertificateDer<'_>,
+    ) -> Option<CertificateValidityPeriod> {
         let certificate = Certificate::from_der(certificate.as_ref()).ok()?;
         let period = certificate.tbs_certificate().validity();
         let [not_before, not_after] =
             [period.not_before, period.not_after].map(|time| UNIX_EPOCH + time.to_unix_duration());
-        Some(Validity { key, path: path.into(), not_before, not_after, logged: None })
+        Some(CertificateValidityPeriod { key, path: path.into(), not_before, not_after, logged: None })
     }
 
     /// Whether the certificates are within their validity period at `now`, so that peers accept them.
@@ -109,7 +119,7 @@ impl Validity {
     }
 
     /// Returns the certificate's warning if it is time to log it: when its validity state changes, and then once a day.
-    pub(super) fn take_warning(&mut self, now: SystemTime) -> Option<String> {
+    pub(super) fn take_validity_warning_if_due(&mut self, now: SystemTime) -> Option<String> {
         let state = self.state(now);
         if self.logged.is_some_and(|(logged, at)| logged == state && now < at + DAY) {
             return None;
@@ -145,8 +155,12 @@ mod tests {
 
     #[test]
     fn a_warning_is_due_when_the_state_changes_and_then_daily() {
-        let mut validity =
-            Validity::from_certificate_chain("tls.cert", Path::new("c.pem"), &[certificate_valid_until(2030)]).unwrap();
+        let mut validity = CertificateValidityPeriod::from_certificate_chain(
+            "tls.cert",
+            Path::new("c.pem"),
+            &[certificate_valid_until(2030)],
+        )
+        .unwrap();
         for (day, expected) in [
             ("2019-06-01", Some("c.pem (tls.cert) is not valid before 2020-01-01T00:00:00Z")),
             ("2029-12-01", None),
@@ -156,7 +170,7 @@ mod tests {
             ("2030-01-01", Some("expired at 2030-01-01T00:00:00Z")),
             ("2030-01-01", None),
         ] {
-            match (validity.take_warning(start_of_day(day)), expected) {
+            match (validity.take_validity_warning_if_due(start_of_day(day)), expected) {
                 (Some(warning), Some(words)) => assert!(warning.contains(words), "{day}: {warning}"),
                 (warning, _) => assert_eq!(warning.as_deref(), expected, "{day}"),
             }
@@ -167,10 +181,14 @@ mod tests {
     fn a_chain_expires_with_its_earliest_certificate_and_a_ca_set_with_its_latest() {
         let (path, both) = (Path::new("c.pem"), [certificate_valid_until(2060), certificate_valid_until(2030)]);
         assert!(
-            !Validity::from_certificate_chain("tls.cert", path, &both).unwrap().is_valid(start_of_day("2040-01-01"))
+            !CertificateValidityPeriod::from_certificate_chain("tls.cert", path, &both)
+                .unwrap()
+                .is_valid(start_of_day("2040-01-01"))
         );
         assert!(
-            Validity::from_ca_certificates("cluster.tls.ca", path, &both).unwrap().is_valid(start_of_day("2040-01-01"))
+            CertificateValidityPeriod::from_ca_certificates("cluster.tls.ca", path, &both)
+                .unwrap()
+                .is_valid(start_of_day("2040-01-01"))
         );
     }
 }

@@ -59,12 +59,12 @@ pub fn is_projected(dir: &Path) -> bool {
 
 /// Whether `dir` is the root of a volume that nothing has been stored on.
 pub fn is_unused(dir: &Path) -> bool {
-    is_volume(dir) && contents(dir).is_ok_and(|names| names.is_empty())
+    is_mount_point(dir) && contents(dir).is_ok_and(|names| names.is_empty())
 }
 
 /// Removes a directory with everything in it. The root of a volume is emptied instead.
 pub fn clear(dir: &Path) -> io::Result<()> {
-    if !is_volume(dir) {
+    if !is_mount_point(dir) {
         return match fs::remove_dir_all(dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed,
@@ -74,7 +74,7 @@ pub fn clear(dir: &Path) -> io::Result<()> {
     contents(dir)?.iter().try_for_each(|name| remove(&dir.join(name)))
 }
 
-fn is_volume(dir: &Path) -> bool {
+fn is_mount_point(dir: &Path) -> bool {
     let device = |path: &Path| fs::metadata(path).map(|about| about.dev()).ok();
     dir.join("lost+found").is_dir() || (dir.is_dir() && device(dir) != dir.parent().and_then(device))
 }

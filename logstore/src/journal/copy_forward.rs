@@ -115,7 +115,7 @@ impl CopyForwardQueue {
     }
 
     /// Whether a background job should read more entries from this old journal file, so that they can be copied.
-    fn should_read_more(&self, file: u32) -> bool {
+    fn should_read_more_entries_to_copy(&self, file: u32) -> bool {
         let walked = self.walk.ended && self.walk.file == file;
         !self.reading && if walked { self.read.is_empty() } else { self.read_bytes < READ_BYTES_MAX / 2 }
     }
@@ -192,7 +192,9 @@ impl State {
 pub(crate) fn read_ahead(shared: &Arc<Shared>) {
     let late = {
         let mut state = shared.state.lock();
-        let Some(file) = state.file_to_copy(&shared.options).filter(|file| state.copies.should_read_more(*file)) else {
+        let Some(file) =
+            state.file_to_copy(&shared.options).filter(|file| state.copies.should_read_more_entries_to_copy(*file))
+        else {
             return;
         };
         if state.copies.walk.ended {

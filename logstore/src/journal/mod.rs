@@ -358,7 +358,7 @@ fn begin(shared: &Shared, checkpoint: &Checkpoint) -> Result<ResumePoint> {
             reserve::prepare_file_blocking(shared, number)?
         }
     };
-    let offset = writer::begin_file(&ready, Position::default(), checkpoint)?;
+    let offset = writer::write_initial_checkpoint_block(&ready, Position::default(), checkpoint)?;
     shared.state.lock().files.begin(ready.clone());
     Ok(ResumePoint { file: ready, last_block: file::FIRST_BLOCK_OFFSET as u32, offset })
 }

@@ -70,12 +70,12 @@ pub(crate) struct RetiredFile {
     /// if there is none.
     oldest_life: u32,
     file: Arc<dyn DataFile>,
-    way: Disposal,
+    way: RetiredFileAction,
 }
 
 /// The action to take on a file that is no longer needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Disposal {
+enum RetiredFileAction {
     /// Recycle or remove the file.
     Away,
     /// Keep the file under another name, because it has unreadable entries.
@@ -85,12 +85,16 @@ enum Disposal {
 }
 
 impl RetiredFile {
-    fn from_ready(ready: ReadyFile, way: Disposal) -> RetiredFile {
+    fn from_ready_file(ready: ReadyFile, way: RetiredFileAction) -> RetiredFile {
         RetiredFile { number: ready.head.number, oldest_life: ready.head.oldest_life(), file: ready.file, way }
     }
 
     fn path(&self) -> String {
-        if self.way == Disposal::IsAside { file::quarantined_file_path(self.number) } else { file::path(self.number) }
+        if self.way == RetiredFileAction::IsAside {
+            file::quarantined_file_path(self.number)
+        } else {
+            file::path(self.number)
+        }
     }
 }
 
@@ -124,8 +128,8 @@ impl Files {
     pub fn retire_before(&mut self, needed: u32, rotten: &BTreeSet<u32>) {
         let needed = self.used.split_off(&needed);
         let gone = std::mem::replace(&mut self.used, needed);
-        let way = |number| if rotten.contains(&number) { Disposal::Aside } else { Disposal::Away };
-        self.retired.extend(gone.into_iter().map(|(number, ready)| RetiredFile::from_ready(ready, way(number))));
+        let way = |number| if rotten.contains(&number) { RetiredFileAction::Aside } else { RetiredFileAction::Away };
+        self.retired.extend(gone.into_iter().map(|(number, ready)| RetiredFile::from_ready_file(ready, way(number))));
         self.retired.extend(self.aside.extract_if(.., |aside| !rotten.contains(&aside.number)));
     }
 
@@ -183,17 +187,17 @@ impl Files {
     fn choose_prepare_step(&mut self, reserve: usize) -> Option<PrepareStep> {
         if self.unsynced_names {
             Some(PrepareStep::SyncNames)
-        } else if self.retired.front().is_some_and(|oldest| oldest.way == Disposal::Aside) {
+        } else if self.retired.front().is_some_and(|oldest| oldest.way == RetiredFileAction::Aside) {
             self.retired.pop_front().map(|old| PrepareStep::SetAside { old })
         } else if self.ready.len() < reserve {
-            let retired = self.take_retired();
+            let retired = self.take_oldest_unused_retired_file();
             let number = allocate_file_number(self);
             Some(match retired {
                 Some(old) => PrepareStep::Recycle { number, old },
                 None => PrepareStep::Create { number },
             })
         } else if !self.retired.is_empty() {
-            let old = self.take_retired()?;
+            let old = self.take_oldest_unused_retired_file()?;
             let is_needed = self.ready.len() < self.spare_files_max(reserve);
             Some(if is_needed {
                 PrepareStep::Recycle { number: allocate_file_number(self), old }
@@ -211,11 +215,11 @@ impl Files {
     fn take_unzeroed_file(&mut self) -> Option<RetiredFile> {
         let place = self.ready.iter().position(|ready| ready.head.remains != 0)?;
         let ReadyFile { head, file } = self.ready.remove(place)?;
-        Some(RetiredFile { number: head.number, oldest_life: head.remains, file, way: Disposal::Away })
+        Some(RetiredFile { number: head.number, oldest_life: head.remains, file, way: RetiredFileAction::Away })
     }
 
     /// Removes and returns the oldest file that is no longer needed, provided that it has no readers.
-    fn take_retired(&mut self) -> Option<RetiredFile> {
+    fn take_oldest_unused_retired_file(&mut self) -> Option<RetiredFile> {
         let oldest = self.retired.front()?;
         if Arc::strong_count(&oldest.file) > 1 {
             return None;
@@ -356,7 +360,7 @@ impl PrepareStep {
 }
 
 fn remove(shared: &Shared, old: RetiredFile) -> std::result::Result<(), FailedStep> {
-    dispose(old, "remove", |path| shared.disk.remove(path))?;
+    rename_or_remove_retired_file(old, "remove", |path| shared.disk.remove(path))?;
     sync_directory(shared)
 }
 
@@ -364,9 +368,9 @@ fn remove(shared: &Shared, old: RetiredFile) -> std::result::Result<(), FailedSt
 /// synced; after a crash, recovery finds the file under either name.
 fn quarantine_corrupt_file(shared: &Shared, old: RetiredFile) -> std::result::Result<(), FailedStep> {
     let (number, oldest_life, to) = (old.number, old.oldest_life, file::quarantined_file_path(old.number));
-    let file = dispose(old, "rename", |path| shared.disk.rename(path, &to))?;
+    let file = rename_or_remove_retired_file(old, "rename", |path| shared.disk.rename(path, &to))?;
     tracing::error!(path = to, "set aside a journal file with unreadable entries");
-    shared.state.lock().files.aside.push(RetiredFile { number, oldest_life, file, way: Disposal::IsAside });
+    shared.state.lock().files.aside.push(RetiredFile { number, oldest_life, file, way: RetiredFileAction::IsAside });
     sync_directory(shared)
 }
 
@@ -375,7 +379,7 @@ fn quarantine_corrupt_file(shared: &Shared, old: RetiredFile) -> std::result::Re
 fn recycle(shared: &Shared, number: u32, old: RetiredFile) -> std::result::Result<ReadyFile, FailedStep> {
     let to = file::in_preparation_file_path(number);
     let (oldest_life, zeroes) = (old.oldest_life, shared.state.lock().files.zeroes);
-    let file = dispose(old, "rename", |path| shared.disk.rename(path, &to))?;
+    let file = rename_or_remove_retired_file(old, "rename", |path| shared.disk.rename(path, &to))?;
     let made = sync_directory(shared).and_then(|()| {
         if zeroes {
             write_zeros(shared, &*file, &to, || shared.state.lock().running())?;
@@ -387,7 +391,7 @@ fn recycle(shared: &Shared, number: u32, old: RetiredFile) -> std::result::Resul
 
 /// Renames or removes a file that is no longer needed. On error the file stays queued, so that it is retried before any
 /// newer file, unless it no longer exists.
-fn dispose(
+fn rename_or_remove_retired_file(
     old: RetiredFile,
     operation: &'static str,
     change: impl FnOnce(&str) -> io::Result<()>,

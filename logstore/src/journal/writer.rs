@@ -127,7 +127,7 @@ impl Writer {
     /// block is therefore rewritten exactly as it was read. All earlier blocks were synced before it was written.
     pub fn prove_recovered(&mut self, last_block: u32) -> Result<()> {
         self.rewrite_active_file_from(last_block)?;
-        sync_counted(&self.shared, &self.active)?;
+        sync_and_record_stats(&self.shared, &self.active)?;
         self.write_durability_marker()?;
         self.sync_durability_marker()
     }
@@ -274,7 +274,7 @@ impl Writer {
 
     /// Syncs the block written by the previous step and notifies its waiters.
     fn sync_block(&mut self, UnsyncedBlock { at, bytes }: UnsyncedBlock) -> Result<WriterNext> {
-        sync_counted(&self.shared, &self.active)?;
+        sync_and_record_stats(&self.shared, &self.active)?;
         self.unsynced = None;
         metrics::counter!("skein_journal_bytes_total").increment(u64::from(bytes));
         self.tail += bytes;
@@ -364,7 +364,7 @@ impl Writer {
     fn begin_next_file(&mut self) -> Result<()> {
         let next = self.take_next_preallocated_file()?;
         let before = Position { file: self.active.head.number, offset: self.tail };
-        let tail = begin_file(&next, before, &self.checkpoint)?;
+        let tail = write_initial_checkpoint_block(&next, before, &self.checkpoint)?;
         self.shared.state.lock().files.begin(next.clone());
         (self.active, self.tail) = (next, tail);
         Ok(())
@@ -444,7 +444,7 @@ impl Writer {
     }
 
     fn sync_durability_marker(&mut self) -> Result<()> {
-        sync_counted(&self.shared, &self.active)?;
+        sync_and_record_stats(&self.shared, &self.active)?;
         self.proof = Proof::Synced;
         Ok(())
     }
@@ -467,7 +467,11 @@ impl Writer {
 
 /// Writes and syncs the checkpoint block at the start of a file, and returns the offset for the next block. `before` is
 /// the end of the previous file.
-pub(crate) fn begin_file(ready: &ReadyFile, before: Position, checkpoint: &Checkpoint) -> Result<u32> {
+pub(crate) fn write_initial_checkpoint_block(
+    ready: &ReadyFile,
+    before: Position,
+    checkpoint: &Checkpoint,
+) -> Result<u32> {
     let FileHeader { salt, number, .. } = ready.head;
     let mut block = checkpoint.block();
     let at = Position { file: number, offset: FIRST_BLOCK_OFFSET as u32 };
@@ -494,7 +498,7 @@ fn write_to_file(to: &ReadyFile, bytes: &[u8], offset: u32, parts: Parts) -> Res
 }
 
 /// Syncs a file, and adds the sync to the journal's totals.
-fn sync_counted(shared: &Shared, to: &ReadyFile) -> Result<()> {
+fn sync_and_record_stats(shared: &Shared, to: &ReadyFile) -> Result<()> {
     shared.syncs.lock().started += 1;
     let took = sync_file(to)?;
     let mut syncs = shared.syncs.lock();

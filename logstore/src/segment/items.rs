@@ -41,7 +41,7 @@ impl Segment {
     /// cache.
     pub fn delta_rows_at(self: &Arc<Self>, from: &[u8]) -> Result<DeltaRows> {
         let index = self.delta_index();
-        let block = index.block_of(from).ok_or_else(|| self.corruption_in(Section::DeltaIndex))?;
+        let block = index.block_of(from).ok_or_else(|| self.undecodable_section_error(Section::DeltaIndex))?;
         let (blocks, next_block) = (index.len(), block.unwrap_or(0));
         let from = Bytes::copy_from_slice(from);
         Ok(DeltaRows { segment: self.clone(), blocks, next_block, rows: None, from, cached: true })

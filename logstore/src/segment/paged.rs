@@ -168,7 +168,11 @@ impl PagedSection {
         let crcs = &crcs[first as usize..];
         let Err(error) = self.read(at, pages).and_then(|()| self.verify_pages(at, pages, crcs)) else { return Ok(()) };
         let verify = |copy: Bytes| self.verify_pages(at, &copy, crcs).is_ok().then_some(copy);
-        let copy = self.origin.quarantine.read_copy((self.placed.offset + at, pages.len()), error, verify)?;
+        let copy = self.origin.quarantine.quarantine_and_read_intact_copy(
+            (self.placed.offset + at, pages.len()),
+            error,
+            verify,
+        )?;
         pages.copy_from_slice(&copy);
         Ok(())
     }

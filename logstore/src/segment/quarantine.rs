@@ -58,7 +58,7 @@ impl Quarantine {
 
     /// Handles a read of `len` bytes at `offset` that failed with `error`. Quarantines the file, and returns the result
     /// of `verify` for the first copy that it accepts. Returns `error` if there is no such copy.
-    pub(super) fn read_copy<T>(
+    pub(super) fn quarantine_and_read_intact_copy<T>(
         &self,
         (offset, len): (u64, usize),
         error: Error,

@@ -157,12 +157,12 @@ impl Segment {
     /// Looks up a key among this segment's state rows. Returns `None` if the key is absent, and `Some(None)` if its row
     /// was deleted. At most one block is read.
     pub fn delta_get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>> {
-        let block = self.delta.block_of(key).ok_or_else(|| self.corruption_in(Section::DeltaIndex))?;
+        let block = self.delta.block_of(key).ok_or_else(|| self.undecodable_section_error(Section::DeltaIndex))?;
         let Some(number) = block else { return Ok(None) };
         if !self.delta.may_hold(number, filter::key_hash(key))? {
             return Ok(None);
         }
-        let entry = self.delta.get(number).ok_or_else(|| self.corruption_in(Section::DeltaIndex))?;
+        let entry = self.delta.get(number).ok_or_else(|| self.undecodable_section_error(Section::DeltaIndex))?;
         let block = self.cached_block(BlockKind::Delta, number, entry.place)?;
         let found = DeltaRows::new(block).find(key);
         found.map_err(|MalformedData| self.corrupt_block_error_at(entry.place, Section::Delta))
@@ -202,14 +202,16 @@ impl Segment {
 
     /// Reads a block of state rows, bypassing the cache.
     pub(super) fn scan_delta_block(&self, number: u32) -> Result<DeltaRows> {
-        let entry = self.delta_index().get(number).ok_or_else(|| self.corruption_in(Section::DeltaIndex))?;
+        let entry =
+            self.delta_index().get(number).ok_or_else(|| self.undecodable_section_error(Section::DeltaIndex))?;
         self.origin.cache.count_scanned_block();
         self.read_block(BlockKind::Delta, entry.place).map(DeltaRows::new)
     }
 
     /// Reads a block of state rows through the cache.
     pub(super) fn cached_delta_block(&self, number: u32) -> Result<DeltaRows> {
-        let entry = self.delta_index().get(number).ok_or_else(|| self.corruption_in(Section::DeltaIndex))?;
+        let entry =
+            self.delta_index().get(number).ok_or_else(|| self.undecodable_section_error(Section::DeltaIndex))?;
         self.cached_block(BlockKind::Delta, number, entry.place).map(DeltaRows::new)
     }
 
@@ -239,7 +241,7 @@ impl Segment {
     pub(super) fn corrupt_delta_block_error(&self, number: u32) -> Error {
         match self.delta_index().get(number) {
             Some(entry) => self.corrupt_block_error_at(entry.place, Section::Delta),
-            None => self.corruption_in(Section::DeltaIndex),
+            None => self.undecodable_section_error(Section::DeltaIndex),
         }
     }
 
@@ -257,7 +259,7 @@ impl Segment {
 
     fn record_block_location(&self, number: u32) -> Result<BlockLocation> {
         let entry = self.blocks.get(number)?;
-        entry.map(|entry| entry.place).ok_or_else(|| self.corruption_in(Section::BlockIndex))
+        entry.map(|entry| entry.place).ok_or_else(|| self.undecodable_section_error(Section::BlockIndex))
     }
 
     fn parse_record_block(&self, block: Block, place: BlockLocation) -> Result<RecordBlock> {
@@ -274,7 +276,7 @@ impl Segment {
     fn read_block(&self, kind: BlockKind, place: BlockLocation) -> Result<Block> {
         self.read_block_from_file(kind, place).or_else(|error| {
             let verify = |copy: Bytes| block::open(kind, (self.seed, place.offset), &copy);
-            self.origin.quarantine.read_copy((place.offset, place.bytes as usize), error, verify)
+            self.origin.quarantine.quarantine_and_read_intact_copy((place.offset, place.bytes as usize), error, verify)
         })
     }
 
@@ -295,11 +297,11 @@ impl Segment {
         let are_places = delta.into_iter().all(|entry| entry.is_some_and(|entry| rows.add(entry.place)));
         let restarts = self.footer.section(Section::DeltaRestarts).count;
         if !records.covers_whole_section(self.footer.section(Section::BlockIndex).count) {
-            Err(self.corruption_in(Section::BlockIndex))
+            Err(self.undecodable_section_error(Section::BlockIndex))
         } else if restarts != u64::from(self.delta.len()) {
-            Err(self.corruption_in(Section::DeltaRestarts))
+            Err(self.undecodable_section_error(Section::DeltaRestarts))
         } else if !are_places || !rows.covers_whole_section(restarts) {
-            Err(self.corruption_in(Section::DeltaIndex))
+            Err(self.undecodable_section_error(Section::DeltaIndex))
         } else {
             Ok(())
         }
@@ -310,7 +312,7 @@ impl Segment {
         corruption(&self.origin.path, self.info.span, self.footer.section(section).offset, section, what)
     }
 
-    pub(super) fn corruption_in(&self, section: Section) -> Error {
+    pub(super) fn undecodable_section_error(&self, section: Section) -> Error {
         self.corruption(section, "the checksum is valid, but the content cannot be decoded")
     }
 

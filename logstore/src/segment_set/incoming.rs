@@ -34,10 +34,14 @@ pub struct Arriving {
 impl Arriving {
     /// Creates an empty file, removing any leftover from an earlier attempt.
     pub fn begin(disk: &Arc<dyn Disk>, info: &SegmentInfo) -> Result<Arriving> {
-        Arriving::begin_at(disk, info, temp_path(info))
+        Arriving::create_incoming_segment_at_path(disk, info, temp_path(info))
     }
 
-    pub(super) fn begin_at(disk: &Arc<dyn Disk>, info: &SegmentInfo, path: String) -> Result<Arriving> {
+    pub(super) fn create_incoming_segment_at_path(
+        disk: &Arc<dyn Disk>,
+        info: &SegmentInfo,
+        path: String,
+    ) -> Result<Arriving> {
         let dir = shard_dir(info.span.shard);
         disk.create_dir(&dir).context("create", &dir)?;
         remove_if_exists(&**disk, &path)?;
@@ -106,7 +110,7 @@ impl Arriving {
     pub fn forget_all(disk: &dyn Disk, shard: ShardId) -> Result<()> {
         let dir = shard_dir(shard);
         let names = disk.list(&dir).context("list", &dir)?;
-        let mut received = names.iter().filter(|name| is_arriving(name));
+        let mut received = names.iter().filter(|name| is_incoming_segment_file(name));
         received.try_for_each(|name| remove_if_exists(disk, &format!("{dir}/{name}")))
     }
 }
@@ -135,7 +139,7 @@ impl SegmentSet {
 }
 
 /// Whether a file name is that of a segment that is being received.
-pub(super) fn is_arriving(name: &str) -> bool {
+pub(super) fn is_incoming_segment_file(name: &str) -> bool {
     name.strip_suffix(TEMP_FILE_SUFFIX).is_some_and(|name| name.ends_with(SEGMENT_FILE_SUFFIX))
 }
 

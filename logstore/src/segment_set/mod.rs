@@ -108,7 +108,7 @@ impl SegmentSet {
 
     /// Like [`SegmentSet::remove_leftovers`], but keeps the files that [`Arriving::resume`] can continue.
     pub fn remove_leftovers_except_arriving(&self) -> Result<Vec<String>> {
-        self.remove_leftovers_except(incoming::is_arriving)
+        self.remove_leftovers_except(incoming::is_incoming_segment_file)
     }
 
     fn remove_leftovers_except(&self, is_kept: impl Fn(&str) -> bool) -> Result<Vec<String>> {

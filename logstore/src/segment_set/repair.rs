@@ -62,7 +62,7 @@ impl Arriving {
     /// Like [`Arriving::begin`], but for a copy that is downloaded to repair a segment. It uses a different temporary
     /// name, so that the replica can receive the same segment for a catch-up at the same time.
     pub fn begin_repair(disk: &Arc<dyn Disk>, info: &SegmentInfo) -> Result<Arriving> {
-        Arriving::begin_at(disk, info, format!("{}.repair{TEMP_FILE_SUFFIX}", info.path()))
+        Arriving::create_incoming_segment_at_path(disk, info, format!("{}.repair{TEMP_FILE_SUFFIX}", info.path()))
     }
 
     /// Durably gives the received segment file its final name. An existing file with that name is first renamed to a

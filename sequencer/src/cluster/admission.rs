@@ -38,11 +38,11 @@ pub(crate) fn admit(map: &ClusterMap, call: &JoinCall, health: &Health) -> Resul
     }
     let with_key = |key: u128| map.nodes.iter().find(|record| record.key == key);
     if let Some(record) = with_key(call.request.key) {
-        return repeat_admission(map, record, call);
+        return handle_repeated_join_request(map, record, call);
     }
     if let Some(former_key) = call.former_key {
         return match with_key(former_key) {
-            Some(record) => readmit(map, record, call, health),
+            Some(record) => readmit_node_with_next_generation(map, record, call, health),
             None => refuse("this data directory belongs to a removed or replaced node, or to another cluster".into()),
         };
     }
@@ -56,12 +56,16 @@ pub(crate) fn admit(map: &ClusterMap, call: &JoinCall, health: &Health) -> Resul
     }
 }
 
-fn repeat_admission(map: &ClusterMap, record: &NodeRecord, call: &JoinCall) -> Result<ClusterMap, JoinError> {
+fn handle_repeated_join_request(
+    map: &ClusterMap,
+    record: &NodeRecord,
+    call: &JoinCall,
+) -> Result<ClusterMap, JoinError> {
     check_identity(map, record.node, call)?;
     if record.state != NodeState::Joining {
         return refuse(format!("this data directory has already joined the cluster, as node {}", record.node));
     }
-    Ok(with_record(map, joining_record(record.node, record.generation, call)))
+    Ok(map_with_node_record(map, joining_record(record.node, record.generation, call)))
 }
 
 fn admit_new_disk(
@@ -73,36 +77,41 @@ fn admit_new_disk(
     let node = record.node;
     let is_for_new_disk = |successor| successor == Successor::Awaited || successor == Successor::Node(node);
     if !map.removal.is_some_and(|removal| removal.node == node && is_for_new_disk(removal.successor)) {
-        return postpone(format!(
+        return retryable_join_error(format!(
             "node {node} is registered with a different data directory; if that one is lost, run `skein cluster \
              replace {node}`"
         ));
     }
-    let mut next = readmit(map, record, call, health)?;
+    let mut next = readmit_node_with_next_generation(map, record, call, health)?;
     next.removal.iter_mut().for_each(|removal| removal.successor = Successor::Node(node));
     Ok(next)
 }
 
 /// Readmits a node that has lost its replicas, and increments its generation number so that its new replicas get new
 /// ids. Its old replicas are removed from the placement plan.
-fn readmit(map: &ClusterMap, record: &NodeRecord, call: &JoinCall, health: &Health) -> Result<ClusterMap, JoinError> {
+fn readmit_node_with_next_generation(
+    map: &ClusterMap,
+    record: &NodeRecord,
+    call: &JoinCall,
+    health: &Health,
+) -> Result<ClusterMap, JoinError> {
     let node = record.node;
     check_identity(map, node, call)?;
     if record.state == NodeState::Retiring {
         return refuse(format!("node {node} is being removed from the cluster"));
     }
     if health.answering.contains(&node) {
-        return postpone(format!("node {node} is still running at {}: stop it first", record.address));
+        return retryable_join_error(format!("node {node} is still running at {}: stop it first", record.address));
     }
     let Some(generation) = record.generation.checked_add(u32::from(!is_planted(Plant::ReuseReplicaId))) else {
         return refuse(format!(
             "node {node} has reached the limit on rejoining: remove it, and add a node with a new number"
         ));
     };
-    let next = with_record(map, joining_record(node, generation, call));
+    let next = map_with_node_record(map, joining_record(node, generation, call));
     match health.check_quorums(map, &next) {
         Ok(()) => Ok(next),
-        Err(why) => postpone(format!("the lost replicas of node {node} cannot be replaced: {why}")),
+        Err(why) => retryable_join_error(format!("the lost replicas of node {node} cannot be replaced: {why}")),
     }
 }
 
@@ -124,7 +133,7 @@ fn admit_new_node(map: &ClusterMap, call: &JoinCall) -> Result<ClusterMap, JoinE
     if let Some(removal) = next.removal.as_mut().filter(|_| is_replacement) {
         removal.successor = Successor::Node(node);
     }
-    Ok(with_record(&next, joining_record(node, 1, call)))
+    Ok(map_with_node_record(&next, joining_record(node, 1, call)))
 }
 
 /// Checks that the caller may be `node`: its certificate is for that node, and no other node has its address.
@@ -144,7 +153,7 @@ fn joining_record(node: NodeId, generation: u32, call: &JoinCall) -> NodeRecord 
 }
 
 /// Returns a copy of the cluster map with `record` added. It replaces any earlier record of the same node.
-fn with_record(map: &ClusterMap, mut record: NodeRecord) -> ClusterMap {
+fn map_with_node_record(map: &ClusterMap, mut record: NodeRecord) -> ClusterMap {
     let mut next = map.clone();
     match next.nodes.binary_search_by_key(&record.node, |known| known.node) {
         Ok(at) => {
@@ -153,13 +162,13 @@ fn with_record(map: &ClusterMap, mut record: NodeRecord) -> ClusterMap {
         }
         Err(at) => next.nodes.insert(at, record),
     }
-    placement::replan(next)
+    placement::recompute_replica_placement(next)
 }
 
 fn refuse<T>(why: String) -> Result<T, JoinError> {
     Err(JoinError::Refused(why))
 }
 
-fn postpone<T>(why: String) -> Result<T, JoinError> {
+fn retryable_join_error<T>(why: String) -> Result<T, JoinError> {
     Err(JoinError::Unreachable(why))
 }

@@ -121,7 +121,7 @@ fn drain(map: &ClusterMap, node: NodeId, state: NodeState, health: &Health) -> R
 
 fn remove(map: &ClusterMap, removal: Removal, health: &Health) -> Result<ClusterMap, ChangeRefused> {
     let node = removal.node;
-    if let Some(running) = map.removal.filter(|running| is_repetition(removal, *running)) {
+    if let Some(running) = map.removal.filter(|running| is_same_removal_request(removal, *running)) {
         if !is_new_choice(removal.media, running.media) {
             return Ok(map.clone());
         }
@@ -134,20 +134,20 @@ fn remove(map: &ClusterMap, removal: Removal, health: &Health) -> Result<Cluster
     let next = ClusterMap { removal: Some(removal), ..map.clone() };
     let mut outcome = next.clone();
     if let Successor::Node(with) = removal.successor {
-        check_target(map, with, health)?;
+        check_node_can_take_over(map, with, health)?;
         outcome.set_state(with, NodeState::Active);
     }
     if removal.successor == Successor::Awaited {
         health.check_quorums(map, map)?;
     } else {
-        check_cluster_survives(map, &placement::replan(outcome), node, health)?;
+        check_node_can_leave_safely(map, &placement::recompute_replica_placement(outcome), node, health)?;
     }
     check_media(map, removal, health)?;
     Ok(next)
 }
 
 /// Whether `requested` asks for the removal that is already running.
-fn is_repetition(requested: Removal, running: Removal) -> bool {
+fn is_same_removal_request(requested: Removal, running: Removal) -> bool {
     let has_got_successor = requested.successor == Successor::Awaited && running.successor != Successor::Nobody;
     requested.node == running.node && (requested.successor == running.successor || has_got_successor)
 }
@@ -170,7 +170,7 @@ fn cancel(map: &ClusterMap, node: NodeId, state: NodeState) -> Result<ClusterMap
 
 /// Checks that the shards can safely move from the replica placement in `before` to that in `after`, in which the
 /// departing node `leaver` does not vote.
-fn check_cluster_survives(
+fn check_node_can_leave_safely(
     before: &ClusterMap,
     after: &ClusterMap,
     leaver: NodeId,
@@ -184,7 +184,7 @@ fn check_cluster_survives(
 }
 
 fn check_another_voter_can_lead(map: &ClusterMap, node: NodeId, health: &Health) -> Result<(), ChangeRefused> {
-    let can_lead = |voter: NodeId| voter != node && check_target(map, voter, health).is_ok();
+    let can_lead = |voter: NodeId| voter != node && check_node_can_take_over(map, voter, health).is_ok();
     let has_leader = map.plan.voters.iter().any(|voter| can_lead(voter.node()));
     if has_leader { Ok(()) } else { Err(ChangeRefused::NoOtherLeader(node)) }
 }
@@ -193,13 +193,13 @@ fn check_media(map: &ClusterMap, removal: Removal, health: &Health) -> Result<()
     match removal.media {
         MediaDisposition::Undecided => Err(ChangeRefused::MediaUndecided(removal.node)),
         MediaDisposition::Heir(heir) if heir == removal.node => Err(ChangeRefused::OwnHeir(heir)),
-        MediaDisposition::Heir(heir) => check_target(map, heir, health),
+        MediaDisposition::Heir(heir) => check_node_can_take_over(map, heir, health),
         MediaDisposition::NoFiles | MediaDisposition::GivenUp => Ok(()),
     }
 }
 
 /// Checks that `node` can take over work or data from another node.
-fn check_target(map: &ClusterMap, node: NodeId, health: &Health) -> Result<(), ChangeRefused> {
+fn check_node_can_take_over(map: &ClusterMap, node: NodeId, health: &Health) -> Result<(), ChangeRefused> {
     match state_of_member(map, node)? {
         state if state.is_out_of_service() => Err(ChangeRefused::TargetOutOfService { node, state }),
         _ if health.full.contains(&node) => Err(ChangeRefused::TargetFull(node)),

@@ -30,7 +30,7 @@ pub(crate) fn advance(map: &ClusterMap, is_down: impl Fn(NodeId) -> bool) -> Clu
     if let Some(removal) = map.removal {
         advance_removal(&mut next, removal);
     }
-    placement::replan(next)
+    placement::recompute_replica_placement(next)
 }
 
 /// Returns the updated cluster map after the node of `replica` reports that it has completed the state `finished`. A
@@ -45,7 +45,7 @@ pub(crate) fn report(map: &ClusterMap, replica: ReplicaId, finished: NodeState) 
             (state, _) => state,
         };
     }
-    placement::replan(next)
+    placement::recompute_replica_placement(next)
 }
 
 /// The map after the node of `replica` has reported a new address.

@@ -28,8 +28,14 @@ pub(crate) fn found(nodes: &[ClusterNode], shards: u16) -> ClusterMap {
     };
     let mut nodes: Vec<NodeRecord> = nodes.iter().map(record).collect();
     nodes.sort_by_key(|record| record.node);
-    let mut map =
-        replan(ClusterMap { version: 1, shards, nodes, removed: Vec::new(), removal: None, plan: Plan::default() });
+    let mut map = recompute_replica_placement(ClusterMap {
+        version: 1,
+        shards,
+        nodes,
+        removed: Vec::new(),
+        removal: None,
+        plan: Plan::default(),
+    });
     // Every shard starts with all of the cluster's initial nodes as voters. So only the meta shard, which may have to
     // demote some of them, is pending.
     map.plan.pending = vec![ShardId::META];
@@ -37,11 +43,11 @@ pub(crate) fn found(nodes: &[ClusterNode], shards: u16) -> ClusterMap {
 }
 
 /// Gives the map a new plan if its nodes call for other voters or learners than those of its current plan.
-pub(crate) fn replan(map: ClusterMap) -> ClusterMap {
+pub(crate) fn recompute_replica_placement(map: ClusterMap) -> ClusterMap {
     replan_with_sole_voter(map, None)
 }
 
-/// Like [`replan`]. `sole_voter` is set if the shards still have one voter, although the plan may call for more.
+/// Like [`recompute_replica_placement`]. `sole_voter` is set if the shards still have one voter, although the plan may call for more.
 pub(super) fn replan_with_sole_voter(mut map: ClusterMap, sole_voter: Option<ReplicaId>) -> ClusterMap {
     let replicas = replicas_where(&map, |record| record.state != NodeState::Retiring);
     let voters = voters(&map, sole_voter.as_ref().map_or(&map.plan.voters[..], std::slice::from_ref));

@@ -112,7 +112,11 @@ impl Group {
         if let Some(other) = view.replica_on(id.node()).filter(|other| *other != id) {
             return Err(ChangeFailed::Invalid(format!("cannot add replica {id} while replica {other} is a member")));
         }
-        self.change_uniform(view, ChangeMembers::AddNodes(BTreeMap::from([(id.0, BasicNode::default())]))).await
+        self.change_membership_unless_joint(
+            view,
+            ChangeMembers::AddNodes(BTreeMap::from([(id.0, BasicNode::default())])),
+        )
+        .await
     }
 
     /// Makes exactly these members the voters. The other members become or stay learners.
@@ -121,7 +125,7 @@ impl Group {
         view: &MembershipView,
         voters: BTreeSet<ReplicaId>,
     ) -> Result<(), ChangeFailed> {
-        self.change_uniform(view, ChangeMembers::ReplaceAllVoters(raft_ids(&voters))).await
+        self.change_membership_unless_joint(view, ChangeMembers::ReplaceAllVoters(raft_ids(&voters))).await
     }
 
     /// Ends a Raft joint configuration, so that only the new set of voters remains.
@@ -139,18 +143,18 @@ impl Group {
         if let Some(id) = learners.iter().find(|id| view.is_voter(**id) || **id == self.replica()) {
             return Err(ChangeFailed::Invalid(format!("cannot remove replica {id} while it votes or leads")));
         }
-        self.change_uniform(view, ChangeMembers::RemoveNodes(raft_ids(&learners))).await
+        self.change_membership_unless_joint(view, ChangeMembers::RemoveNodes(raft_ids(&learners))).await
     }
 
     /// Commits the current Raft membership again, unchanged. Afterwards, any membership change that is based on an
     /// earlier view of the membership fails.
-    pub(crate) async fn repeat_membership(&self, view: &MembershipView) -> Result<(), ChangeFailed> {
-        self.change_uniform(view, ChangeMembers::AddVoterIds(BTreeSet::new())).await
+    pub(crate) async fn recommit_current_membership(&self, view: &MembershipView) -> Result<(), ChangeFailed> {
+        self.change_membership_unless_joint(view, ChangeMembers::AddVoterIds(BTreeSet::new())).await
     }
 
     /// Changes the Raft membership, unless the group is in a joint configuration (between two sets of voters). In that
     /// case it fails, because openraft would end the joint configuration as a side effect.
-    async fn change_uniform(
+    async fn change_membership_unless_joint(
         &self,
         view: &MembershipView,
         change: ChangeMembers<u64, BasicNode>,

@@ -111,7 +111,7 @@ impl Group {
         peers: Peers,
     ) -> Result<Group> {
         let shard = core.shard();
-        replica_id::check_is_stored(&journal, shard, replica)?;
+        replica_id::check_log_belongs_to_replica(&journal, shard, replica)?;
         let votes_from = receive::voting_allowed_from(journal.shard_log(shard).vote.is_none());
         let log = LogStore::new(journal.clone(), core.clone());
         if let Some(checkpoint) = &checkpoint {
@@ -196,7 +196,7 @@ impl Group {
     }
 
     /// The current term if this node is the leader, otherwise `None`.
-    pub(crate) fn leading_term(&self) -> Option<u64> {
+    pub(crate) fn current_term_if_leader(&self) -> Option<u64> {
         let server = self.server.borrow_watched();
         (server.state == ServerState::Leader).then_some(server.vote.leader_id.term)
     }
@@ -248,7 +248,7 @@ impl Group {
 
     /// All nodes that may hold data of the shard, ascending. Besides the members, these are the cluster's other nodes:
     /// a node that is leaving keeps its files until it has been removed from the cluster.
-    pub(crate) fn possible_holders(&self) -> SmallVec<[NodeId; 5]> {
+    pub(crate) fn nodes_that_may_hold_data(&self) -> SmallVec<[NodeId; 5]> {
         let others = self.transport.iter().flat_map(|transport| transport.other_nodes());
         nodes_of(self.members().into_iter().chain(others).map(|node| node.0))
     }
@@ -304,7 +304,7 @@ impl Group {
     /// the leader, from a majority.
     pub(crate) fn last_contact(&self) -> Instant {
         let (heard, answered) =
-            (self.last_leader_contact(), self.leading_term().and_then(|_| self.last_majority_ack_at()));
+            (self.last_leader_contact(), self.current_term_if_leader().and_then(|_| self.last_majority_ack_at()));
         answered.map_or(heard, |answered| answered.max(heard))
     }
 

@@ -85,9 +85,9 @@ pub(crate) async fn detect_lost_entries(
     let log = journal.shard_log(us.shard);
     let kept = StoredVote::of(&log);
     let vote = kept.map(|kept| kept.vote);
-    let own = ReplicaReport::of_stored(journal, us.shard).await?;
+    let own = ReplicaReport::from_stored_replica(journal, us.shard).await?;
     let has_lost_data = |answers: &[AckReport]| has_lost_acknowledged_data(&log, vote, answers);
-    let answers = await_witnesses(transport, us, founders, &own, has_lost_data).await?;
+    let answers = query_peers_until_enough_respond(transport, us, founders, &own, has_lost_data).await?;
     let Some((term, owed)) = position_to_recover(&log, vote, &answers) else { return Ok(()) };
     let (shard, upto, held) = (us.shard.0, owed.last, last_log_position(&log).last);
     match vote {
@@ -121,7 +121,7 @@ pub(crate) async fn detect_lost_entries(
 
 /// Queries the peers until enough of them have reported what they know of this replica's log. More responses are needed
 /// if `has_lost_data` returns true for those received so far.
-async fn await_witnesses(
+async fn query_peers_until_enough_respond(
     transport: &dyn Transport,
     us: Replica,
     founders: &[NodeId],

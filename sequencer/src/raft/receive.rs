@@ -29,7 +29,7 @@ const FULL_DISK_PAUSE: Duration = Duration::from_millis(500);
 
 /// Whether the journal is writing its last file and cannot create another. Filling that file would stop the node, so
 /// its remaining space is reserved for Raft votes and log purges.
-fn has_used_up_reserve(journal: &Journal) -> bool {
+fn is_journal_on_last_file(journal: &Journal) -> bool {
     matches!(journal.check_room(0), Err(Refused::NoSpace)) && journal.usage().files_ready == 0
 }
 
@@ -45,7 +45,7 @@ impl Group {
         let heard = requests.take_while(move |request| ready(group.validate_append(request)));
         let journal = self.journal.clone();
         let accepted = heard.take_while(move |request| {
-            let is_refused = !request.entries.is_empty() && has_used_up_reserve(&journal);
+            let is_refused = !request.entries.is_empty() && is_journal_on_last_file(&journal);
             async move {
                 if is_refused {
                     runtime::sleep(FULL_DISK_PAUSE).await;
@@ -94,7 +94,7 @@ impl Group {
     }
 
     /// Handles the leader's request to take over leadership.
-    pub(crate) async fn receive_transfer(
+    pub(crate) async fn receive_leadership_transfer(
         &self,
         request: TransferLeaderRequest<TypeConfig>,
     ) -> Result<TransferLeaderResponse<TypeConfig>, Fatal<TypeConfig>> {

@@ -24,7 +24,7 @@ use crate::{Error, Result};
 /// [`super::lost_entries`]).
 pub(crate) async fn create_replica(journal: &Journal, shard: ShardId, id: ReplicaId) -> Result<bool> {
     if id.generation() == 0 || stored_replica_id(journal, shard, id.node()).is_some() {
-        return check_is_stored(journal, shard, id).map(|()| false);
+        return check_log_belongs_to_replica(journal, shard, id).map(|()| false);
     }
     let vote = Vote(StoredVote { vote: RaftVote::new(0, id.0), owed: None, generation: id.generation() }.encode());
     let saved = run_until_durable(|done| journal.save_vote(shard, vote, done)).await;
@@ -39,7 +39,7 @@ pub(crate) fn stored_replica_id(journal: &Journal, shard: ShardId, node: NodeId)
 
 /// Checks that the shard's log in the journal belongs to the replica `id`. If the journal has no log for the shard,
 /// only an id with generation 0 (one of the cluster's initial replicas) is accepted.
-pub(super) fn check_is_stored(journal: &Journal, shard: ShardId, id: ReplicaId) -> Result<()> {
+pub(super) fn check_log_belongs_to_replica(journal: &Journal, shard: ShardId, id: ReplicaId) -> Result<()> {
     let what = match stored_replica_id(journal, shard, id.node()) {
         Some(stored) if stored != id => format!("the journal holds replica {stored}, not replica {id}"),
         None if id.generation() != 0 => format!("the journal does not hold replica {id}"),

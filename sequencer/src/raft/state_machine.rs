@@ -154,7 +154,7 @@ impl StateMachine {
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = SnapshotContents;
-    type SnapshotBuilder = ManifestBuilder;
+    type SnapshotBuilder = ManifestSnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<RaftLogId>, Membership)> {
         Ok((self.last_applied, self.membership.clone()))
@@ -168,11 +168,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         applying.measure_task(self.apply_all(entries)).await
     }
 
-    async fn get_snapshot_builder(&mut self) -> ManifestBuilder {
+    async fn get_snapshot_builder(&mut self) -> ManifestSnapshotBuilder {
         let built = self
             .snapshot_of_segments()
             .unwrap_or_else(|| (self.current_snapshot_meta(), SnapshotContents::Unsealed(self.entries)));
-        ManifestBuilder { built, unsealed: self.unsealed.clone() }
+        ManifestSnapshotBuilder { built, unsealed: self.unsealed.clone() }
     }
 
     async fn install_snapshot(&mut self, meta: &RaftSnapshotMeta, contents: SnapshotContents) -> io::Result<()> {
@@ -209,12 +209,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 }
 
 /// Builds the snapshot as of the moment when the builder was created.
-pub(crate) struct ManifestBuilder {
+pub(crate) struct ManifestSnapshotBuilder {
     built: (RaftSnapshotMeta, SnapshotContents),
     unsealed: UnsealedSnapshotCell,
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for ManifestBuilder {
+impl RaftSnapshotBuilder<TypeConfig> for ManifestSnapshotBuilder {
     type SnapshotData = SnapshotContents;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<TypeConfig, SnapshotContents>> {

@@ -134,7 +134,7 @@ impl Ticker {
             return Ok(Ticker { shared, thread: None });
         }
         let thread = std::thread::Builder::new().name("skein-ticker".to_string());
-        let thread = thread.spawn(move || ticking.run_or_abort())?;
+        let thread = thread.spawn(move || ticking.run_ticker_or_abort_on_panic())?;
         runtime::spawn(watchdog(Arc::downgrade(&shared), metrics::counter!("skein_ticker_stalls_total")));
         Ok(Ticker { shared, thread: Some(thread) })
     }
@@ -172,7 +172,7 @@ impl TickerState {
         self.changed_simulated.notify_one();
     }
 
-    fn run_or_abort(&self) {
+    fn run_ticker_or_abort_on_panic(&self) {
         if catch_unwind(AssertUnwindSafe(|| self.run())).is_err() {
             tracing::error!(
                 "the Raft ticker panicked; stopping, because this node can no longer send heartbeats or hold elections"
@@ -236,7 +236,7 @@ fn tick_all(groups: &mut [TickedGroup], now: Instant, clock: &ClusterClock) -> D
             None => watched.next_action(now, if should_not_lead { LAST_RESORT_ELECTION_DELAY } else { Duration::ZERO }),
         };
         starting |= watched.is_starting(now);
-        watched.trigger_action(need, now);
+        watched.trigger_raft_tick_action(need, now);
     }
     if starting { STARTUP_TICK_INTERVAL } else { HEARTBEAT_INTERVAL }
 }
@@ -246,7 +246,7 @@ impl TickedGroup {
     /// lets such a leader go on leading). The successor is the first up-to-date follower in this shard's ranking of
     /// nodes. Followers with a correct clock are preferred. If this node's own clock is off, only they are eligible.
     fn choose_successor(&self, now: Instant, clock: &ClusterClock, should_not_lead: bool) -> Option<NodeId> {
-        if now < self.retry_at || self.group.leading_term().is_none() {
+        if now < self.retry_at || self.group.current_term_if_leader().is_none() {
             return None;
         }
         let is_demoted = !self.group.may_stand_for_election();
@@ -265,7 +265,7 @@ impl TickedGroup {
     /// transfer is needed because this node's heartbeats may still reach the others and keep them from electing a new
     /// leader. This node cannot know which peers it reaches, so it tries a different peer each time.
     fn successor_after_quorum_loss(&mut self, now: Instant) -> Option<NodeId> {
-        if self.group.leading_term().is_none() || !self.group.has_followers() {
+        if self.group.current_term_if_leader().is_none() || !self.group.has_followers() {
             self.unanswered = QuorumAckTracker::default();
             return None;
         }
@@ -280,7 +280,7 @@ impl TickedGroup {
     /// The shard's preferred leader, if leadership should move to it now, because it is back after an absence or has
     /// just become the preferred leader.
     fn preferred_leader_if_due(&mut self, now: Instant, clock: &ClusterClock) -> Option<NodeId> {
-        let Some(home) = self.group.leading_term().and_then(|_| self.group.preferred_leader()) else {
+        let Some(home) = self.group.current_term_if_leader().and_then(|_| self.group.preferred_leader()) else {
             self.home = None;
             return None;
         };
@@ -297,7 +297,7 @@ impl TickedGroup {
     }
 
     fn next_action(&mut self, now: Instant, more_patience: Duration) -> TickAction {
-        if self.group.leading_term().is_some() {
+        if self.group.current_term_if_leader().is_some() {
             self.heard = now;
             return if self.group.has_followers() { TickAction::Beat } else { TickAction::Nothing };
         }
@@ -317,12 +317,13 @@ impl TickedGroup {
         let is_founding = group.replica().generation() == 0
             && now - self.watched_since < INITIALIZATION_WINDOW
             && !group.has_membership();
-        group.leading_term().is_none() && (is_founding || (group.is_only_voter() && !group.has_lost_entries()))
+        group.current_term_if_leader().is_none()
+            && (is_founding || (group.is_only_voter() && !group.has_lost_entries()))
     }
 
     /// Triggers the heartbeat, election or transfer without waiting (its future is polled once), so a group that is
     /// stopped or has a full channel only misses this tick.
-    fn trigger_action(&mut self, need: TickAction, now: Instant) {
+    fn trigger_raft_tick_action(&mut self, need: TickAction, now: Instant) {
         let trigger = self.group.raft().trigger();
         let given = match need {
             TickAction::Nothing => return,

@@ -81,7 +81,7 @@ impl Group {
         // Each shard starts with a different successor, so that this node's shards do not all move to one peer.
         let first = usize::from(self.shard().0) % heirs.len().max(1);
         for heir in heirs.iter().cycle().skip(first).take(heirs.len()) {
-            if self.leading_term().is_none() {
+            if self.current_term_if_leader().is_none() {
                 return;
             }
             // The transfer can fail, for example if the chosen successor has just shut down too.

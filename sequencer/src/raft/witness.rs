@@ -44,21 +44,21 @@ pub(crate) struct ReplicaReport {
 
 impl ReplicaReport {
     /// Builds the report on a running replica's state that the replica `by` requested.
-    pub(crate) fn of_running(group: &Group, journal: &Journal, by: ReplicaId) -> ReplicaReport {
-        let mut report = ReplicaReport::of_log(journal, group.shard(), group.membership().voter_sets);
+    pub(crate) fn from_running_replica(group: &Group, journal: &Journal, by: ReplicaId) -> ReplicaReport {
+        let mut report = ReplicaReport::from_shard_log(journal, group.shard(), group.membership().voter_sets);
         report.acks.of_you = group.acknowledged_by(by);
         ReplicaReport { applied: group.applied_index(), ..report }
     }
 
     /// Reports on a replica that is not running, from its files.
-    pub(crate) async fn of_stored(journal: &Journal, shard: ShardId) -> Result<ReplicaReport> {
+    pub(crate) async fn from_stored_replica(journal: &Journal, shard: ShardId) -> Result<ReplicaReport> {
         let files = journal.clone();
         let voter_sets = runtime::blocking(move || read_voter_sets(&files, shard)).await;
         let voter_sets = voter_sets.map_err(|_| Error::Raft { shard, what: "the node is stopping".to_string() })??;
-        Ok(ReplicaReport::of_log(journal, shard, voter_sets))
+        Ok(ReplicaReport::from_shard_log(journal, shard, voter_sets))
     }
 
-    fn of_log(journal: &Journal, shard: ShardId, voter_sets: VoterSets) -> ReplicaReport {
+    fn from_shard_log(journal: &Journal, shard: ShardId, voter_sets: VoterSets) -> ReplicaReport {
         let log = journal.shard_log(shard);
         let (term, own) = (newest_term_in_log(&log), last_log_position(&log));
         let acks = AckReport { of_you: Acknowledged::default(), term, own };

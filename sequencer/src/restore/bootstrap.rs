@@ -144,9 +144,9 @@ pub fn found<E: From<Error>>(
     Ok(content.finish(disk, new)?)
 }
 
-const NO_PREVIOUS_SEGMENT: &Previous<'static> = &no_segment;
+const NO_PREVIOUS_SEGMENT: &Previous<'static> = &no_previous_segment;
 
-fn no_segment(_: ConversationId) -> logstore::Result<Option<SegmentOrdinal>> {
+fn no_previous_segment(_: ConversationId) -> logstore::Result<Option<SegmentOrdinal>> {
     Ok(None)
 }
 

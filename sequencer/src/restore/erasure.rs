@@ -54,7 +54,7 @@ pub fn noted(segment: &Arc<Segment>) -> Result<Erased> {
 }
 
 /// Returns each user's latest erasure that a shard's segments record. Reads files.
-pub(super) fn recorded_in(set: &SegmentSet) -> Result<Erased> {
+pub(super) fn erasures_recorded_in_segments(set: &SegmentSet) -> Result<Erased> {
     let mut recorded = Erased::new();
     for segment in set.segments() {
         recorded.extend(noted(segment)?);
@@ -105,7 +105,7 @@ pub fn rewrite(disk: &Arc<dyn Disk>, set: &SegmentSet, erased: &Erased) -> Resul
 /// Returns the user erasures in `erased` that were requested after these segments were written, and so are not recorded
 /// in them. An erasure that the segments do record is either finished or resumes when a node starts.
 fn missing_erasures(set: &SegmentSet, erased: &Erased) -> Result<Erased> {
-    let known = recorded_in(set)?;
+    let known = erasures_recorded_in_segments(set)?;
     let is_missing = |(user, one): &(&UserId, &ErasedRow)| known.get(*user).is_none_or(|known| known.asked < one.asked);
     Ok(erased.iter().filter(is_missing).map(|(user, one)| (*user, *one)).collect())
 }

@@ -63,7 +63,7 @@ pub fn begin(disk: &Arc<dyn Disk>, shards: &[ShardId], history: HistoryId, node:
         Some(switched) => (switched.incarnation, Vec::new()),
         None => (metadata.iter().map(|own| own.incarnation).max().unwrap_or(0) + 1, repair_inboxes(disk, shards)?),
     };
-    let switch = |shard: &ShardId| switch_shard(disk, *shard, (history, incarnation), node);
+    let switch = |shard: &ShardId| switch_shard_to_new_history(disk, *shard, (history, incarnation), node);
     Ok(NewHistory { planted: shards.iter().map(switch).collect::<Result<_>>()?, mismatches })
 }
 
@@ -91,7 +91,7 @@ fn repair_inboxes(disk: &Arc<dyn Disk>, shards: &[ShardId]) -> Result<Vec<Mismat
     Ok(mismatches)
 }
 
-fn switch_shard(
+fn switch_shard_to_new_history(
     disk: &Arc<dyn Disk>,
     shard: ShardId,
     (history, incarnation): (HistoryId, u64),
@@ -99,7 +99,7 @@ fn switch_shard(
 ) -> Result<Planted> {
     let mut replica = ReplayedShard::open(disk, shard)?;
     if replica.read_state(|state| state.history()) != Some(history) {
-        adopt_media(&mut replica, open_segments(disk, shard)?, node)?;
+        reassign_media_to_node(&mut replica, open_segments(disk, shard)?, node)?;
         remove_process_metadata(&mut replica)?;
         replica.execute(&Command::BeginHistory { history, incarnation })?;
     }
@@ -110,7 +110,7 @@ fn switch_shard(
 }
 
 /// Records `node` as the holder of every media file that another node held.
-fn adopt_media(replica: &mut ReplayedShard, segments: Arc<SegmentSet>, node: NodeId) -> Result<()> {
+fn reassign_media_to_node(replica: &mut ReplayedShard, segments: Arc<SegmentSet>, node: NodeId) -> Result<()> {
     let (shard, rows) = (segments.manifest().shard(), SealedRows::new(segments, 0));
     let first_key = Key::Media(MediaId(0)).encode();
     let (mut after, mut changed) = (None, 0);

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use logstore::id::{HistoryId, NodeId};
 use tonic::{Request, Status};
 
-use super::join::call_as_stranger;
+use super::join::call_as_non_member;
 use super::node_level::FormatLevelHeaders;
 use super::tls::node_of_certificate;
 use super::{
@@ -85,7 +85,7 @@ pub async fn request_join(
     tls: Option<&PeerTls>,
 ) -> Result<Joined, JoinError> {
     let request = encode_admission_request(who, former_key);
-    match call_as_stranger(address, tls, ADMISSION_PATH, request, ADMISSION_TIMEOUT).await? {
+    match call_as_non_member(address, tls, ADMISSION_PATH, request, ADMISSION_TIMEOUT).await? {
         Some(answer) => decode_admission(answer.get_ref())
             .map(Joined::Running)
             .map_err(|_| JoinError::Refused("cannot decode the response to the join request".to_string())),
@@ -117,7 +117,7 @@ pub(super) async fn handle_admission(
         let is_starting = us.level().get() >= Level::FIFTH;
         return Err(if is_starting { Status::unavailable("the node is starting") } else { use_bootstrap_call() });
     };
-    let certified = us.tls().map(|_| certified_node(&request)).transpose()?;
+    let certified = us.tls().map(|_| node_id_from_peer_certificate(&request)).transpose()?;
     match handler(JoinCall { request: who, certified, former_key }).await {
         Ok(admission) if admission.generation == 0 => Err(use_bootstrap_call()),
         Ok(admission) => Ok(encode_admission(&admission)),
@@ -126,7 +126,7 @@ pub(super) async fn handle_admission(
     }
 }
 
-fn certified_node(request: &Request<Bytes>) -> Result<NodeId, Status> {
+fn node_id_from_peer_certificate(request: &Request<Bytes>) -> Result<NodeId, Status> {
     let node = request.peer_certs().and_then(|chain| node_of_certificate(chain.first()?));
     node.ok_or_else(|| Status::permission_denied("the joining node's certificate has no name of the form node-N.skein"))
 }

@@ -8,7 +8,7 @@ use crate::runtime;
 
 /// Yields batches of up to `most` ready items, after letting all runnable tasks run. Each network message has a fixed
 /// overhead, and the first ready response is usually one of many that were requested together.
-pub(super) fn batched<T: Send>(
+pub(super) fn stream_ready_batches<T: Send>(
     answers: impl Stream<Item = T> + Send,
     most: usize,
 ) -> impl Stream<Item = Vec<T>> + Send {
@@ -30,7 +30,7 @@ mod tests {
     #[tokio::test]
     async fn a_batch_includes_ready_responses_and_does_not_wait_for_pending_ones() {
         let (answers, receiver) = mpsc::channel(8);
-        let mut messages = Box::pin(batched(receiver_stream(receiver), 8));
+        let mut messages = Box::pin(stream_ready_batches(receiver_stream(receiver), 8));
         let reading = tokio::spawn(async move { (messages.next().await, messages.next().await) });
         tokio::task::yield_now().await;
         answers.send(1).await.unwrap();

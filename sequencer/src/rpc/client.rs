@@ -89,7 +89,7 @@ impl RpcClient {
     }
 
     /// Makes one election or transfer call and decodes its response.
-    fn election_call<T: Send + 'static>(
+    fn call_election_rpc<T: Send + 'static>(
         &self,
         to: Replica,
         ask: &ElectionRequest,
@@ -123,11 +123,11 @@ impl Transport for RpcClient {
     }
 
     fn vote(&self, to: Replica, request: VoteRequest<TypeConfig>) -> RpcFuture<VoteResponse<TypeConfig>> {
-        self.election_call(to, &ElectionRequest::Vote(request), decode_vote_response)
+        self.call_election_rpc(to, &ElectionRequest::Vote(request), decode_vote_response)
     }
 
     fn pre_vote(&self, to: Replica, request: VoteRequest<TypeConfig>) -> RpcFuture<VoteResponse<TypeConfig>> {
-        self.election_call(to, &ElectionRequest::PreVote(request), decode_vote_response)
+        self.call_election_rpc(to, &ElectionRequest::PreVote(request), decode_vote_response)
     }
 
     fn transfer_leader(
@@ -135,7 +135,7 @@ impl Transport for RpcClient {
         to: Replica,
         request: TransferLeaderRequest<TypeConfig>,
     ) -> RpcFuture<TransferLeaderResponse<TypeConfig>> {
-        self.election_call(to, &ElectionRequest::Transfer(request), decode_transfer_response)
+        self.call_election_rpc(to, &ElectionRequest::Transfer(request), decode_transfer_response)
     }
 
     fn propose(&self, to: Replica, proposal: Bytes) -> RpcFuture<Bytes> {
@@ -216,7 +216,7 @@ impl Transport for RpcClient {
 }
 
 /// Whether the status means that the peer will never accept this node.
-pub(super) fn is_refusal(status: &Status) -> bool {
+pub(super) fn is_permanent_peer_refusal(status: &Status) -> bool {
     matches!(status.code(), Code::FailedPrecondition | Code::PermissionDenied | Code::InvalidArgument)
 }
 

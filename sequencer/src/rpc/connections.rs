@@ -52,27 +52,27 @@ impl Connections {
 
     /// The connections to one peer. `None` if the cluster has no such node.
     pub(super) fn get(&self, node: &NodeId) -> Option<Arc<PeerConnections>> {
-        self.up_to_date().by_node.get(node).cloned()
+        self.refreshed_connections().by_node.get(node).cloned()
     }
 
     /// The connections to every peer, ascending by node.
     pub(super) fn all(&self) -> Vec<Arc<PeerConnections>> {
-        self.up_to_date().by_node.values().cloned().collect()
+        self.refreshed_connections().by_node.values().cloned().collect()
     }
 
-    fn up_to_date(&self) -> RwLockReadGuard<'_, ConnectionSet> {
+    fn refreshed_connections(&self) -> RwLockReadGuard<'_, ConnectionSet> {
         let current = self.current.read();
         if current.revision == self.us.peers().revision() {
             return current;
         }
         drop(current);
-        self.follow_directory();
+        self.sync_connections_with_peer_list();
         self.current.read()
     }
 
     /// Updates the connections after the peer list has changed. Keeps the connections to unchanged peers, and replaces
     /// the rest.
-    fn follow_directory(&self) {
+    fn sync_connections_with_peer_list(&self) {
         let mut current = self.current.write();
         current.revision = self.us.peers().revision();
         let mut before = std::mem::take(&mut current.by_node);

@@ -213,7 +213,7 @@ impl ClusterIdentity {
 
     /// Completes when the caller of an accepted request is no longer a member: it was removed, or its data directory
     /// was replaced.
-    pub(super) fn until_caller_leaves(&self, metadata: &MetadataMap) -> impl Future<Output = ()> + use<> {
+    pub(super) fn wait_until_caller_not_member(&self, metadata: &MetadataMap) -> impl Future<Output = ()> + use<> {
         let from = decimal_header(metadata, SOURCE_NODE_HEADER).map(NodeId).unwrap_or_default();
         let (key, mut lists) = (hexadecimal_header(metadata, NODE_KEY_HEADER).ok(), self.peers.subscribe());
         async move { drop(lists.wait_for(|list| list.node(from).map(|one| one.key) != key).await) }
@@ -236,7 +236,7 @@ impl ClusterIdentity {
     /// Whether a caller that this node does not know yet proves that it is a cluster member by presenting the peer list
     /// `list`. That list must contain this node's key, which only members know. This lets a node learn of its new peers
     /// even if all the nodes that it knows have left.
-    pub(super) fn is_introduced_by<T>(&self, request: &Request<T>, list: &PeerList) -> bool {
+    pub(super) fn peer_list_proves_membership<T>(&self, request: &Request<T>, list: &PeerList) -> bool {
         let metadata = request.metadata();
         let Ok(from) = self.check_cluster_and_target(metadata) else { return false };
         let key_in_list = |node| list.node(node).map(|one| one.key);
@@ -301,7 +301,7 @@ impl ClusterIdentity {
 }
 
 /// Whether a peer refused a call because the caller was removed from the cluster.
-pub(super) fn is_refusal_as_removed(status: &Status) -> bool {
+pub(super) fn is_node_removed_refusal(status: &Status) -> bool {
     status.code() == tonic::Code::PermissionDenied && status.message().contains(REMOVED_PHRASE)
 }
 

@@ -25,7 +25,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
-use super::client::is_refusal;
+use super::client::is_permanent_peer_refusal;
 use super::node_level::FormatLevelHeaders;
 use super::raw::RawCodec;
 use super::tls::is_certificate_of;
@@ -157,7 +157,7 @@ pub async fn request_node_id(
     who: &JoinRequest,
     tls: Option<&PeerTls>,
 ) -> std::result::Result<Register, JoinError> {
-    let answer = call_as_stranger(address, tls, JOIN_PATH, who.encode(), CONNECT_TIMEOUT * 3).await?;
+    let answer = call_as_non_member(address, tls, JOIN_PATH, who.encode(), CONNECT_TIMEOUT * 3).await?;
     let answer = answer.ok_or_else(|| JoinError::Refused(format!("{address} is not the cluster port of a node")))?;
     let undecodable = || JoinError::Refused("cannot decode the response to the join request".to_string());
     let level = FormatLevelHeaders::read_response_level(answer.metadata()).map_err(|_| undecodable())?;
@@ -166,7 +166,7 @@ pub async fn request_node_id(
 
 /// Calls the node at `address` before this node is a member of its cluster. Returns `None` if that node does not
 /// implement the call.
-pub(super) async fn call_as_stranger(
+pub(super) async fn call_as_non_member(
     address: &str,
     tls: Option<&PeerTls>,
     path: &'static str,
@@ -181,7 +181,7 @@ pub(super) async fn call_as_stranger(
     match answered.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer to the join request"))) {
         Ok(answer) => Ok(Some(answer)),
         Err(status) if status.code() == Code::Unimplemented => Ok(None),
-        Err(status) if is_refusal(&status) => Err(JoinError::Refused(status.message().to_string())),
+        Err(status) if is_permanent_peer_refusal(&status) => Err(JoinError::Refused(status.message().to_string())),
         Err(status) => match diagnosis::diagnose_refusal(address, name, tls).await {
             Some(why) => Err(JoinError::Refused(why)),
             None => Err(JoinError::Unreachable(status.message().to_string())),

@@ -107,11 +107,11 @@ impl PeerDirectory {
         if self.current().version > self.0.stored_version.load(Ordering::Acquire) {
             let directory = self.clone();
             // Ignore the error, which occurs only if the node is stopping.
-            let _ = runtime::blocking(move || directory.store_current()).await;
+            let _ = runtime::blocking(move || directory.persist_peer_list_if_newer()).await;
         }
     }
 
-    fn store_current(&self) {
+    fn persist_peer_list_if_newer(&self) {
         let mut failed_version = self.0.storing.lock();
         let list = self.current();
         if list.version <= self.0.stored_version.load(Ordering::Acquire) {

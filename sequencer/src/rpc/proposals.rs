@@ -119,12 +119,12 @@ impl ProposalStream {
                 biased;
                 answer = self.answers.next() => match answer {
                     Some(Ok(bytes)) => self.handle_responses(&bytes),
-                    Some(Err(status)) => return self.fail_all(waiting, &status),
-                    None => return self.fail_all(waiting, &Status::unavailable("the peer closed the proposal stream")),
+                    Some(Err(status)) => return self.fail_unsent_and_in_flight(waiting, &status),
+                    None => return self.fail_unsent_and_in_flight(waiting, &Status::unavailable("the peer closed the proposal stream")),
                 },
                 room = self.leaving.clone().reserve_owned(), if has_more && has_room => match room {
                     Ok(room) => { room.send(self.encode_batch(waiting)); }
-                    Err(_) => return self.fail_all(waiting, &Status::unavailable("cannot send: the proposal stream has closed")),
+                    Err(_) => return self.fail_unsent_and_in_flight(waiting, &Status::unavailable("cannot send: the proposal stream has closed")),
                 },
                 came = queue.recv_many(waiting, BATCH_PROPOSALS_MAX), if !has_more && !is_over => {
                     is_over = came == 0;
@@ -168,7 +168,7 @@ impl ProposalStream {
         }
     }
 
-    fn fail_all(self, unsent: &mut Vec<QueuedProposal>, status: &Status) {
+    fn fail_unsent_and_in_flight(self, unsent: &mut Vec<QueuedProposal>, status: &Status) {
         unsent.drain(..).for_each(|sent| fail_proposal(sent, status));
         for (to, answer) in self.in_flight.into_values() {
             let _ = answer.send(Err(rpc_error_from_status(to, status)));

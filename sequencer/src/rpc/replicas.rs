@@ -103,15 +103,15 @@ impl Replicas {
 
     /// The Raft group that a Raft message is addressed to. `None` unless this node runs the shard's replica with the
     /// given `generation`, which distinguishes successive replicas on one node.
-    pub(crate) fn addressed_group(&self, shard: ShardId, generation: u32) -> Option<Group> {
+    pub(crate) fn raft_group_if_generation_matches(&self, shard: ShardId, generation: u32) -> Option<Group> {
         self.group(shard).filter(|group| group.replica().generation() == generation)
     }
 
     /// Returns the state of the local replica of a shard, whether or not it is running. `by` is the replica that asks.
     pub(crate) async fn report(&self, shard: ShardId, by: ReplicaId) -> crate::Result<ReplicaReport> {
         match (&self.journal, self.group(shard)) {
-            (Some(journal), Some(group)) => Ok(ReplicaReport::of_running(&group, journal, by)),
-            (Some(journal), None) => ReplicaReport::of_stored(journal, shard).await,
+            (Some(journal), Some(group)) => Ok(ReplicaReport::from_running_replica(&group, journal, by)),
+            (Some(journal), None) => ReplicaReport::from_stored_replica(journal, shard).await,
             (None, _) => Ok(ReplicaReport::default()),
         }
     }

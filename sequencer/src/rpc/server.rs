@@ -23,7 +23,7 @@ use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::admission::handle_admission;
-use super::batching::batched;
+use super::batching::stream_ready_batches;
 use super::coalescing::CoalescingSocket;
 use super::identity::read_target_generation;
 use super::node_level::FormatLevelHeaders;
@@ -223,7 +223,7 @@ where
 
     fn call(&mut self, request: Request<Streaming<Bytes>>) -> Self::Future {
         let (called, take, admitted) = (self.0.clone(), self.1, self.0.us.admit(&request));
-        let caller_leaves = self.0.us.until_caller_leaves(request.metadata());
+        let caller_leaves = self.0.us.wait_until_caller_not_member(request.metadata());
         async move {
             let caller = admitted
                 .await
@@ -281,7 +281,7 @@ impl UnaryService<Bytes> for StatusHandler {
         let called = self.0.clone();
         async move {
             let list = decode_peer_list(request.get_ref()).ok();
-            if let Some(list) = list.filter(|list| called.us.is_introduced_by(&request, list)) {
+            if let Some(list) = list.filter(|list| called.us.peer_list_proves_membership(&request, list)) {
                 called.us.peers().adopt(list).await;
             }
             let answered = UnaryHandler(called, PeerService::handle_status).call(request);
@@ -315,7 +315,9 @@ where
 impl PeerService {
     /// The Raft group that the current call is meant for.
     fn group(&self, shard: ShardId) -> Result<Group, Status> {
-        let group = self.target_generation.and_then(|generation| self.replicas.addressed_group(shard, generation));
+        let group = self
+            .target_generation
+            .and_then(|generation| self.replicas.raft_group_if_generation_matches(shard, generation));
         group.ok_or_else(|| {
             Status::unavailable(format!(
                 "the addressed replica of shard {shard} is not on this node, or is not open yet"
@@ -402,7 +404,7 @@ impl PeerService {
                 .map(|voted| encode_vote_response(&voted))
                 .map_err(unavailable_status),
             ElectionRequest::Transfer(request) => group
-                .receive_transfer(request)
+                .receive_leadership_transfer(request)
                 .await
                 .map(|answer| encode_transfer_response(&answer))
                 .map_err(unavailable_status),
@@ -440,7 +442,9 @@ impl PeerService {
         let answers = beats
             .map(move |beat| self.replicas.clone().answer_heartbeat(beat))
             .buffer_unordered(CONCURRENT_HEARTBEATS_MAX);
-        Ok(batched(answers, HEARTBEAT_RESPONSES_MAX).map(|answers| Ok(encode_heartbeat_responses(&answers))).boxed())
+        Ok(stream_ready_batches(answers, HEARTBEAT_RESPONSES_MAX)
+            .map(|answers| Ok(encode_heartbeat_responses(&answers)))
+            .boxed())
     }
 
     /// Handles forwarded proposals. Each is handed to its proposer before the next is read.
@@ -456,14 +460,14 @@ impl PeerService {
                 ResponseFrame { number, bytes }
             }
         });
-        let answers = batched(answers.buffer_unordered(PROPOSALS_IN_FLIGHT_MAX), PROPOSAL_RESPONSES_MAX);
+        let answers = stream_ready_batches(answers.buffer_unordered(PROPOSALS_IN_FLIGHT_MAX), PROPOSAL_RESPONSES_MAX);
         Ok(answers.map(|answers| Ok(encode_proposal_answers(&answers))).boxed())
     }
 }
 
 impl Replicas {
     async fn answer_heartbeat(self, Heartbeat { number, shard, generation, append }: Heartbeat) -> HeartbeatResponse {
-        let appended = match self.addressed_group(shard, generation) {
+        let appended = match self.raft_group_if_generation_matches(shard, generation) {
             Some(group) => group.receive_heartbeat(append).await,
             None => None,
         };

@@ -12,9 +12,9 @@ use bytes::Bytes;
 use futures::future::{join, join_all, join3};
 use tonic::{Code, Status};
 
-use super::client::{LazyChannel, RpcClient, is_refusal};
+use super::client::{LazyChannel, RpcClient, is_permanent_peer_refusal};
 use super::connections::PeerConnections;
-use super::identity::is_refusal_as_removed;
+use super::identity::is_node_removed_refusal;
 use super::node_level::is_from_older_build;
 use super::{HELLO_PATH, STATUS_PATH};
 use crate::rpc::codec::peers::{decode_node_status, encode_peer_list};
@@ -35,10 +35,14 @@ impl RpcClient {
             self.check_no_other_process_has_node_id().await?;
         }
         let version = self.us.peers().current().version;
-        let (mut accepted, (), is_the_only_one) =
-            join3(self.greet_peers(), self.exchange_with_peers(), self.check_no_other_process_has_node_id()).await;
+        let (mut accepted, (), is_the_only_one) = join3(
+            self.handshake_with_peers(),
+            self.exchange_status_with_all_peers(),
+            self.check_no_other_process_has_node_id(),
+        )
+        .await;
         if self.us.peers().current().version != version {
-            (accepted, ()) = join(self.greet_peers(), self.exchange_with_peers()).await;
+            (accepted, ()) = join(self.handshake_with_peers(), self.exchange_status_with_all_peers()).await;
         }
         if self.us.peers().is_removed(self.us.node()) {
             return Err(Error::Removed { node: self.us.node() });
@@ -48,23 +52,23 @@ impl RpcClient {
 
     /// Starts exchanging status with the peers periodically. The exchange continues until this node stops serving its
     /// peers.
-    pub(crate) fn follow_peers(self: &Arc<Self>) {
+    pub(crate) fn start_peer_status_exchange(self: &Arc<Self>) {
         let (client, mut lists) = (Arc::downgrade(self), self.us.peers().subscribe());
         tokio::spawn(async move {
             while let Some(client) = client.upgrade().filter(|client| !client.us.has_stopped()) {
-                client.exchange_with_peers().await;
+                client.exchange_status_with_all_peers().await;
                 drop(client);
                 let _ = tokio::time::timeout(EXCHANGE_INTERVAL, lists.changed()).await;
             }
         });
     }
 
-    async fn exchange_with_peers(&self) {
+    async fn exchange_status_with_all_peers(&self) {
         let ways = self.ways.all();
-        join_all(ways.iter().map(|way| self.exchange_with(way))).await;
+        join_all(ways.iter().map(|way| self.exchange_status_with_peer(way))).await;
     }
 
-    async fn exchange_with(&self, way: &PeerConnections) {
+    async fn exchange_status_with_peer(&self, way: &PeerConnections) {
         let asked = way.urgent.call(STATUS_PATH, encode_peer_list(&self.us.peers().current()));
         match tokio::time::timeout(EXCHANGE_TIMEOUT, asked).await {
             Ok(Ok(answer)) if !self.us.has_stopped() => {
@@ -72,13 +76,13 @@ impl RpcClient {
                 self.avoiding_leadership.lock().insert(way.peer.node, avoids_leadership);
                 self.us.peers().adopt(list).await;
             }
-            Ok(Err(status)) if is_refusal_as_removed(&status) => self.us.peers().note_refused_as_removed(),
+            Ok(Err(status)) if is_node_removed_refusal(&status) => self.us.peers().note_refused_as_removed(),
             // Ignore other errors: the peer is down, or runs an older release that lacks this RPC.
             _ => {}
         }
     }
 
-    async fn greet_peers(&self) -> Result<()> {
+    async fn handshake_with_peers(&self) -> Result<()> {
         let ways = self.ways.all();
         let answers = join_all(ways.iter().map(|way| way.urgent.call(HELLO_PATH, Bytes::new()))).await;
         // Once the cluster's membership has changed, a departed node's address may belong to an unrelated process. So
@@ -86,10 +90,10 @@ impl RpcClient {
         let is_confirmed = self.us.peers().current().version > 0 && answers.iter().any(|answer| answer.is_ok());
         for (way, answer) in ways.iter().zip(answers) {
             let Err(status) = answer else { continue };
-            if is_refusal_as_removed(&status) {
+            if is_node_removed_refusal(&status) {
                 self.us.peers().note_refused_as_removed();
             }
-            match permanent_refusal(way, &status).await {
+            match permanent_handshake_failure_reason(way, &status).await {
                 Some(what) if is_confirmed && status.code() != Code::PermissionDenied => {
                     tracing::warn!(
                         node = way.peer.node.0,
@@ -120,7 +124,7 @@ impl RpcClient {
 
 /// Examines a peer's error response to this node's handshake. Returns the reason if the error permanently excludes this
 /// node from the cluster.
-async fn permanent_refusal(way: &PeerConnections, status: &Status) -> Option<String> {
+async fn permanent_handshake_failure_reason(way: &PeerConnections, status: &Status) -> Option<String> {
     let node = way.peer.node.0;
     if is_from_older_build(status) {
         // This peer still runs an old build because an upgrade skipped it. That must not keep the upgraded nodes from
@@ -128,7 +132,7 @@ async fn permanent_refusal(way: &PeerConnections, status: &Status) -> Option<Str
         tracing::warn!(node, "a peer is excluded from the cluster until it is upgraded to a newer build");
         return None;
     }
-    let refusal = match is_refusal(status) {
+    let refusal = match is_permanent_peer_refusal(status) {
         true => Some(status.message().to_string()),
         false => way.urgent.diagnose_refusal().await,
     };

@@ -34,7 +34,7 @@ impl CpuTimeCounter {
 
     /// Runs `work` and counts its CPU time.
     pub(crate) fn measure<T>(&self, work: impl FnOnce() -> T) -> T {
-        self.measure_scaled(1, work)
+        self.measure_cpu_time_with_multiplier(1, work)
     }
 
     /// Estimates the CPU time of a frequent async task by sampling.
@@ -43,14 +43,14 @@ impl CpuTimeCounter {
         let is_measured = self.tasks.fetch_add(1, Ordering::Relaxed) % SAMPLE_INTERVAL == SAMPLE_INTERVAL - 1;
         let mut task = pin!(task);
         poll_fn(|context| match is_measured {
-            true => self.measure_scaled(SAMPLE_INTERVAL, || task.as_mut().poll(context)),
+            true => self.measure_cpu_time_with_multiplier(SAMPLE_INTERVAL, || task.as_mut().poll(context)),
             false => task.as_mut().poll(context),
         })
         .await
     }
 
     /// Runs `work`, and adds its CPU time to the counter, multiplied by the factor `times`.
-    fn measure_scaled<T>(&self, times: u64, work: impl FnOnce() -> T) -> T {
+    fn measure_cpu_time_with_multiplier<T>(&self, times: u64, work: impl FnOnce() -> T) -> T {
         let before = thread_cpu_time_ns();
         let done = work();
         self.nanoseconds.increment(times * thread_cpu_time_ns().saturating_sub(before));

@@ -61,7 +61,7 @@ impl Application for ShardCore {
     }
 
     fn on_seal_applied(&self, generation: u64, checkpoint: Checkpoint) {
-        ShardCore::froze(self, generation, checkpoint);
+        ShardCore::queue_generation_for_segment_write(self, generation, checkpoint);
     }
 
     fn wake(&self) {

@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 
 use crate::raft::checkpoint::Checkpoint;
 use crate::runtime;
-use crate::shard::maintenance::repair::Repairs;
+use crate::shard::maintenance::repair::ReplicaRepairState;
 use crate::shard::prefetch::RowPrefetcher;
 use crate::shard::read::tally::SenderCountCache;
 use crate::shard::sealing::{PendingSeal, Sealing};
@@ -41,7 +41,7 @@ pub(crate) struct ShardCore {
     tallies: SenderCountCache,
     applied: AtomicU64,
     sealing: Sealing,
-    repairs: Arc<Repairs>,
+    repairs: Arc<ReplicaRepairState>,
     /// Bytes of entries applied since the last `Seal` command. These entries will form the next segment file.
     generation_bytes: AtomicU64,
     /// Bytes of entries in the journal generation (the entries between two `Seal` commands) that ended most recently.
@@ -284,7 +284,7 @@ impl ShardCore {
 
     /// Queues a generation (the log entries between two `Seal` commands) to be written to a segment file. The entry
     /// that was just applied, at Raft position `checkpoint`, ended that generation.
-    pub(crate) fn froze(&self, generation: u64, checkpoint: Checkpoint) {
+    pub(crate) fn queue_generation_for_segment_write(&self, generation: u64, checkpoint: Checkpoint) {
         let bytes = self.ended_bytes.load(Ordering::Relaxed);
         self.sealing.enqueue_seal(PendingSeal { generation, checkpoint, bytes });
     }
@@ -306,7 +306,7 @@ impl ShardCore {
     }
 
     /// The state of the repairs of this replica's corrupt segments.
-    pub(crate) fn repairs(&self) -> &Arc<Repairs> {
+    pub(crate) fn repairs(&self) -> &Arc<ReplicaRepairState> {
         &self.repairs
     }
 

@@ -303,7 +303,7 @@ impl Shard {
 
     /// Whether this node is the shard's leader.
     pub fn leads(&self) -> bool {
-        self.group.as_ref().is_some_and(|group| group.leading_term().is_some())
+        self.group.as_ref().is_some_and(|group| group.current_term_if_leader().is_some())
     }
 
     /// Whether part of the shard is unreadable, so that data which is not found may have existed.

@@ -231,7 +231,11 @@ impl Operator {
     /// The running node that leads `shard` in the highest term.
     pub(crate) fn leader_of(&self, shard: ShardId) -> Option<NodeId> {
         let groups = self.cluster.net.groups(shard);
-        groups.iter().filter_map(|group| Some((group.leading_term()?, group.node()))).max().map(|(_, node)| node)
+        groups
+            .iter()
+            .filter_map(|group| Some((group.current_term_if_leader()?, group.node())))
+            .max()
+            .map(|(_, node)| node)
     }
 
     /// Stops the faults and the clients. Checks that every shard has exactly these voters, and all other invariants.

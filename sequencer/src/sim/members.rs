@@ -19,7 +19,7 @@ use crate::cluster::ClusterMap;
 use crate::rpc::{JoinCall, PeerDirectory};
 use crate::runtime::{self, Machine, Simulation};
 use crate::shard::RemoteReplicas;
-use crate::shard::host::member::{open_replicas, own_replica};
+use crate::shard::host::member::{local_replica_id, open_replicas};
 use crate::shard::host::membership::{MemberIdentity, Membership};
 use crate::shard::host::opening::ShardOpener;
 use crate::{Clock, ClusterNode, Error, JoinError, JoinRequest, Level, NodeLevel, PeerList};
@@ -112,7 +112,7 @@ impl Cluster {
     /// The newest map that a running node has.
     pub(crate) fn newest_map(&self) -> Option<Arc<ClusterMap>> {
         let running = self.open.members.running.lock();
-        let maps = running.values().filter_map(|(membership, _)| membership.published_map());
+        let maps = running.values().filter_map(|(membership, _)| membership.last_applied_cluster_map());
         maps.max_by_key(|map| (map.version(), std::cmp::Reverse(map.moves_in_progress())))
     }
 
@@ -198,7 +198,7 @@ async fn establish_identity(
     open: &RunningNodes,
 ) -> MemberIdentity {
     let stored = files.lock().peers.clone();
-    if stored.as_ref().is_some_and(|stored| own_replica(journal, node, None, stored).is_err()) {
+    if stored.as_ref().is_some_and(|stored| local_replica_id(journal, node, None, stored).is_err()) {
         let mut files = files.lock();
         *files =
             NodeFiles { former_key: Some(files.key), first_nodes: files.first_nodes.clone(), ..NodeFiles::empty() };
@@ -206,7 +206,7 @@ async fn establish_identity(
     let must_join = files.lock().peers.is_none();
     let joined = if must_join { Some(join(node, files, net, open).await) } else { None };
     let stored = files.lock().peers.clone().unwrap();
-    let replica = own_replica(journal, node, joined, &stored).unwrap();
+    let replica = local_replica_id(journal, node, joined, &stored).unwrap();
     if joined.is_some() {
         open.members.checker.lock().observe_creation(replica);
     }

@@ -130,7 +130,7 @@ impl SimulatedTransport {
         self.net.transmit(self.from, to).await?;
         self.net
             .replicas(to)?
-            .addressed_group(to.shard, to.generation)
+            .raft_group_if_generation_matches(to.shard, to.generation)
             .ok_or_else(|| unreachable(to, "the node has not started this replica yet"))
     }
 
@@ -256,7 +256,7 @@ impl Transport for SimulatedTransport {
         to: Replica,
         request: TransferLeaderRequest<TypeConfig>,
     ) -> RpcFuture<TransferLeaderResponse<TypeConfig>> {
-        self.round_trip(to, async move |group: Group| group.receive_transfer(request).await)
+        self.round_trip(to, async move |group: Group| group.receive_leadership_transfer(request).await)
     }
 
     fn other_nodes(&self) -> Vec<NodeId> {

@@ -24,7 +24,7 @@ impl ShardState {
         }
         match step {
             MapStep::Write(map) => self.write_map(map)?,
-            MapStep::Reached { shard, plan } => self.record_plan_reached(shard, plan),
+            MapStep::Reached { shard, plan } => self.mark_shard_plan_completed(shard, plan),
         }
         Ok(Outcome::Done)
     }
@@ -43,7 +43,7 @@ impl ShardState {
         Ok(())
     }
 
-    fn record_plan_reached(&mut self, shard: ShardId, plan: u64) {
+    fn mark_shard_plan_completed(&mut self, shard: ShardId, plan: u64) {
         if let Some(map) = self.cluster_map.as_mut().filter(|map| map.plan.number == plan) {
             Arc::make_mut(map).plan.pending.retain(|pending| *pending != shard);
         }

@@ -348,7 +348,7 @@ impl ShardState {
             self.create_direct_members(conversation, out.index);
             out.opened = true;
         }
-        self.own.trimmed.count_trimmed(self.own.time, ordinal.0);
+        self.own.trimmed.add_to_trimmed_message_counts(self.own.time, ordinal.0);
         self.unsealed_bytes += UNSEALED_RECORD_OVERHEAD_BYTES;
         Ok(())
     }

@@ -38,7 +38,7 @@ impl ShardState {
                 // accepted. If a refused message also closed the upload, a user who cannot send anywhere could bypass
                 // that limit.
                 if seq != SeqId(0) && message.sender == row.owner {
-                    self.close_upload(media, row.owner);
+                    self.remove_from_open_uploads(media, row.owner);
                 }
                 self.media.insert(media, row);
             }
@@ -71,7 +71,7 @@ impl ShardState {
             MediaStep::SettleAvatar { media, owner, attempt } => {
                 let mut row = self.existing_media(media)?;
                 row.confirm_avatar_reference(attempt)?;
-                self.close_upload(media, owner);
+                self.remove_from_open_uploads(media, owner);
                 self.media.insert(media, row);
             }
             MediaStep::ReleaseAvatar { media, attempt } => {
@@ -118,7 +118,7 @@ impl ShardState {
     }
 
     /// Removes a file from its owner's list of open uploads, because a message or an avatar now refers to the file.
-    fn close_upload(&mut self, media: MediaId, owner: UserId) {
+    fn remove_from_open_uploads(&mut self, media: MediaId, owner: UserId) {
         let is_open = |row: &&UploadsRow| row.open.iter().any(|(open, _)| *open == media);
         if let Some(mut row) = self.uploads.get(&owner).filter(is_open).cloned() {
             row.open.retain(|(open, _)| *open != media);

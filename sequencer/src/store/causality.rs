@@ -42,7 +42,7 @@ pub struct Mismatch {
 
 /// One shard's outboxes and inboxes for the messages (effects) that it exchanges with other shards.
 #[derive(Default)]
-struct Mailboxes {
+struct ShardEffectMailboxes {
     incarnation: u64,
     outboxes: BTreeMap<ShardId, OutboxHead>,
     inboxes: BTreeMap<ShardId, InboxRow>,
@@ -52,18 +52,18 @@ struct Mailboxes {
 /// messages with the target shard's inbox. Returns the pairs that do not match. Reads files, so do not call it on an
 /// async worker.
 pub fn check(sets: &[Arc<SegmentSet>]) -> Result<Vec<Mismatch>> {
-    let shards = sets.iter().map(|set| Ok((set.manifest().shard(), Mailboxes::read(set)?)));
+    let shards = sets.iter().map(|set| Ok((set.manifest().shard(), ShardEffectMailboxes::read(set)?)));
     Ok(find_mismatches(&shards.collect::<Result<_>>()?))
 }
 
-fn find_mismatches(shards: &BTreeMap<ShardId, Mailboxes>) -> Vec<Mismatch> {
+fn find_mismatches(shards: &BTreeMap<ShardId, ShardEffectMailboxes>) -> Vec<Mismatch> {
     let pairs = shards.iter().flat_map(|source| shards.iter().map(move |target| (source, target)));
     pairs.filter_map(|(source, target)| compare_outbox_with_inbox(source, target)).collect()
 }
 
 fn compare_outbox_with_inbox(
-    (&source, from): (&ShardId, &Mailboxes),
-    (&target, to): (&ShardId, &Mailboxes),
+    (&source, from): (&ShardId, &ShardEffectMailboxes),
+    (&target, to): (&ShardId, &ShardEffectMailboxes),
 ) -> Option<Mismatch> {
     let outbox = from.outboxes.get(&target).copied().unwrap_or_default();
     let acknowledged = outbox.first.saturating_sub(1);
@@ -76,10 +76,10 @@ fn compare_outbox_with_inbox(
     (applied != last).then_some(Mismatch { source, target, applied, expected })
 }
 
-impl Mailboxes {
-    fn read(set: &Arc<SegmentSet>) -> Result<Mailboxes> {
+impl ShardEffectMailboxes {
+    fn read(set: &Arc<SegmentSet>) -> Result<ShardEffectMailboxes> {
         let (shard, rows) = (set.manifest().shard(), SealedRows::new(set.clone(), 0));
-        let mut mailboxes = Mailboxes::default();
+        let mut mailboxes = ShardEffectMailboxes::default();
         for prefix in Key::CROSS_SHARD_DELIVERY_KEY_PREFIXES {
             let mut after = None;
             loop {
@@ -129,8 +129,8 @@ mod tests {
         let (source, target) = (ShardId(0), ShardId(1));
         let outboxes = outbox.map(|(first, count)| (target, OutboxHead { first, count })).into_iter().collect();
         let inboxes = inbox.map(|(incarnation, last)| (source, InboxRow { incarnation, last })).into_iter().collect();
-        let from = Mailboxes { incarnation: 2, outboxes, ..Mailboxes::default() };
-        let to = Mailboxes { incarnation: 2, inboxes, ..Mailboxes::default() };
+        let from = ShardEffectMailboxes { incarnation: 2, outboxes, ..ShardEffectMailboxes::default() };
+        let to = ShardEffectMailboxes { incarnation: 2, inboxes, ..ShardEffectMailboxes::default() };
         find_mismatches(&[(source, from), (target, to)].into()).first().map(|mismatch| mismatch.expected.last)
     }
 

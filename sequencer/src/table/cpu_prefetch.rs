@@ -54,7 +54,7 @@ impl PrefetchTarget {
     /// Makes the processor translate the row's address, which loads its page into the TLB. Call it for many rows in
     /// succession, so that the page table walks overlap.
     pub fn prefetch_page(&self) {
-        if self.is_located() {
+        if self.has_target_address() {
             prefetch_address(self.first);
         }
     }
@@ -64,7 +64,7 @@ impl PrefetchTarget {
         prefetch_lines(self.first, self.bytes);
     }
 
-    pub(super) fn is_located(&self) -> bool {
+    pub(super) fn has_target_address(&self) -> bool {
         self.bytes > 0
     }
 

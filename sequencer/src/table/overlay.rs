@@ -27,7 +27,7 @@ use std::sync::Arc;
 use hashbrown::DefaultHashBuilder;
 use hashbrown::hash_table::Entry;
 
-use super::row_cache::{CachedRow, Sweeper};
+use super::row_cache::{CachedRow, ClockEvictor};
 use crate::table::{PrefetchTarget, Sharded, Weigh};
 
 /// An in-memory table of state rows of one kind, indexed by key.
@@ -47,7 +47,7 @@ pub struct Table<K, V> {
     is_reused: bool,
     /// An empty layer, left over after its rows were merged into `base`. The next new layer reuses its memory.
     spare: Option<Sharded<K, V>>,
-    sweeper: Sweeper,
+    sweeper: ClockEvictor,
 }
 
 impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
@@ -63,7 +63,7 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
             loaded: Sharded::new(parts_max),
             is_reused: false,
             spare: None,
-            sweeper: Sweeper::new(),
+            sweeper: ClockEvictor::new(),
         }
     }
 
@@ -408,7 +408,7 @@ mod tests {
         table.insert(3, "new");
         let mut each = [1, 2, 3].map(|key| PrefetchTarget::new(table.hash(&key)));
         table.locate(&mut each, |sought| Some(sought));
-        assert!(each.iter().all(PrefetchTarget::is_located));
+        assert!(each.iter().all(PrefetchTarget::has_target_address));
     }
 
     #[test]

@@ -43,7 +43,7 @@ impl<V> CachedRow<V> {
 /// Evicts cached rows with the CLOCK algorithm. It scans a map one hash table at a time, and completes a full pass
 /// whenever the newly added rows amount to an eighth of the map's size.
 #[derive(Debug)]
-pub(super) struct Sweeper {
+pub(super) struct ClockEvictor {
     /// The size limit for all rows.
     pub bytes_max: usize,
     /// Whether any row was ever evicted.
@@ -54,10 +54,10 @@ pub(super) struct Sweeper {
     owed: usize,
 }
 
-impl Sweeper {
+impl ClockEvictor {
     /// Creates the eviction state for a row cache. It starts without a size limit, so it evicts nothing.
-    pub fn new() -> Sweeper {
-        Sweeper { bytes_max: usize::MAX, has_evicted: false, hand: 0, owed: 0 }
+    pub fn new() -> ClockEvictor {
+        ClockEvictor { bytes_max: usize::MAX, has_evicted: false, hand: 0, owed: 0 }
     }
 
     /// Runs the CLOCK eviction algorithm after rows were added to the cache, and evicts rows as needed. `new` is the

@@ -90,10 +90,10 @@ impl<K: Eq, V> Sharded<K, V> {
         if self.parts.is_empty() {
             return;
         }
-        for sought in each.iter_mut().filter_map(&sought).filter(|sought| !sought.is_located()) {
+        for sought in each.iter_mut().filter_map(&sought).filter(|sought| !sought.has_target_address()) {
             self.prefetch_tags(sought.hash);
         }
-        for sought in each.iter_mut().filter_map(&sought).filter(|sought| !sought.is_located()) {
+        for sought in each.iter_mut().filter_map(&sought).filter(|sought| !sought.has_target_address()) {
             if let Some(row) = self.first_row_matching_hash_tag(sought.hash) {
                 sought.set_address(row);
             }

@@ -63,17 +63,17 @@ async fn read_missed_records(
         shard.read(|state, records| (state.applied(), Arc::clone(records.sealed()), records.stretches_above(after)));
     let ends: Vec<LogIndex> = sealed.segments().iter().map(|segment| segment.span().upto).collect();
     let mut reading = CatchUpReader { shard, after, applied, upto: after, member: needed.member, to };
-    let mut rows = directory::stream_rows(sealed, after);
+    let mut rows = directory::stream_segment_directory_rows(sealed, after);
     while let Some(some) = rows.recv().await {
         for row in some?.into_iter().filter(|row| row.last_time >= needed.since) {
             reading.upto = previous_segment_end(&ends, &row).max(after);
             let run = RecordRange { conversation: row.conversation, next: row.first, last: row.last };
-            reading.send_range(run, row.last_index).await?;
+            reading.send_record_range_to_consumer(run, row.last_index).await?;
         }
     }
     reading.upto = ends.last().copied().unwrap_or_default().max(after);
     for (conversation, next, last) in unsealed {
-        reading.send_range(RecordRange { conversation, next, last }, applied).await?;
+        reading.send_record_range_to_consumer(RecordRange { conversation, next, last }, applied).await?;
     }
     // Ignore a send error: if the receiver was dropped, it does not need the final position.
     let _ = to.send(Ok(LogBatch { records: Vec::new(), upto: applied })).await;
@@ -114,7 +114,11 @@ struct CatchUpReader<'a> {
 impl CatchUpReader<'_> {
     /// Reads the records in the range `run`, and sends the log consumer those that it needs. No record in the range is
     /// later than log entry `last_index`.
-    async fn send_range(&self, mut run: RecordRange, last_index: LogIndex) -> Result<(), RequestError> {
+    async fn send_record_range_to_consumer(
+        &self,
+        mut run: RecordRange,
+        last_index: LogIndex,
+    ) -> Result<(), RequestError> {
         let begins =
             self.shard.look(|state, _| oldest_seq_and_import_log_index(state, run.conversation, self.member)).await?;
         let Some((first, imported)) = begins.filter(|(_, imported)| *imported < last_index) else { return Ok(()) };

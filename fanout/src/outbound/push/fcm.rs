@@ -59,7 +59,7 @@ impl Fcm {
                 Ok(answer) => answer,
                 Err(pushed) => return pushed,
             };
-            if !(refuses_access_token(&answer) && self.pass.drop_refused(&token, self.caller.now()).await) {
+            if !(is_access_token_rejected(&answer) && self.pass.drop_refused(&token, self.caller.now()).await) {
                 return classify(&answer);
             }
         }
@@ -117,7 +117,7 @@ fn apns_payload_fields(notice: &Notification) -> Value {
 
 /// Whether the response means that FCM rejected the access token. Status 401 alone is not enough, because FCM also
 /// returns it when Apple rejects the project's APNs credentials.
-fn refuses_access_token(answer: &HttpResponse) -> bool {
+fn is_access_token_rejected(answer: &HttpResponse) -> bool {
     answer.status == StatusCode::UNAUTHORIZED
         && !matches!(error_code(&response_error_object(answer)), "THIRD_PARTY_AUTH_ERROR" | "APNS_AUTH_ERROR")
 }
@@ -131,7 +131,7 @@ fn classify(answer: &HttpResponse) -> Pushed {
     match error_code(&error) {
         "UNREGISTERED" => Pushed::Unregistered,
         // FCM uses this code for any invalid request. Unregister the device only if the error blames the device token.
-        "INVALID_ARGUMENT" if blames_device_token(&error) => Pushed::Unregistered,
+        "INVALID_ARGUMENT" if is_invalid_device_token_error(&error) => Pushed::Unregistered,
         _ => answer.by_status(),
     }
 }
@@ -146,7 +146,7 @@ fn error_code(error: &Value) -> &str {
     own.or(error["status"].as_str()).unwrap_or_default()
 }
 
-fn blames_device_token(error: &Value) -> bool {
+fn is_invalid_device_token_error(error: &Value) -> bool {
     let violations = error_details(error).filter_map(|detail| detail["fieldViolations"].as_array()).flatten();
     let mut fields = violations.filter_map(|violation| violation["field"].as_str());
     let said = error["message"].as_str().unwrap_or_default();

@@ -219,7 +219,7 @@ impl Hooks {
     /// keeps its secret if `hook` has no secret.
     pub async fn set(&self, mut hook: Hook) -> Result<(), RequestError> {
         let _alone = self.making.lock().await;
-        hook.secret = self.secret_for(&hook);
+        hook.secret = self.given_or_stored_hook_secret(&hook);
         self.validate_admin_hook(&hook)?;
         self.store_hook(hook).await
     }
@@ -236,20 +236,20 @@ impl Hooks {
         let _alone = self.making.lock().await;
         let wanted = Wanted { messages: true, groups: true, presence: false };
         let mut hook = Hook { name: format!("{BOT_PREFIX}{}", bot.0), url, secret, wanted };
-        hook.secret = self.secret_for(&hook);
+        hook.secret = self.given_or_stored_hook_secret(&hook);
         let made = hook.secret.is_empty().then(new_secret);
         hook.secret = made.clone().unwrap_or(hook.secret);
         let others = self.all_hooks().iter().filter(|other| other.bot().is_some_and(|other| other != bot)).count();
         if others as u64 >= most.min(BOT_HOOKS_MAX as u64) {
             return Err(RequestError::new(Code::LimitReached, "the server's limit on bot webhooks has been reached"));
         }
-        self.check_receiver(&hook)?;
+        self.check_hook_url_and_secret(&hook)?;
         self.store_hook(hook).await?;
         Ok(made)
     }
 
     /// Returns the secret in `hook`, or if that is empty, the secret of the stored webhook with the same name.
-    fn secret_for(&self, hook: &Hook) -> String {
+    fn given_or_stored_hook_secret(&self, hook: &Hook) -> String {
         let given = hook.secret.split_whitespace().collect::<Vec<_>>().join(" ");
         let known = || self.all_hooks().into_iter().find(|known| known.name == hook.name).map(|known| known.secret);
         if given.is_empty() { known().unwrap_or_default() } else { given }
@@ -346,12 +346,12 @@ impl Hooks {
             () if hooks.len() >= HOOKS_MAX && hooks.iter().all(|other| other.name != hook.name) => Err(
                 RequestError::new(Code::LimitReached, format!("too many webhooks: at most {HOOKS_MAX} are allowed")),
             ),
-            () => self.check_receiver(hook),
+            () => self.check_hook_url_and_secret(hook),
         }
     }
 
     /// Checks that a client can be created for the hook's URL and secret.
-    fn check_receiver(&self, hook: &Hook) -> Result<(), RequestError> {
+    fn check_hook_url_and_secret(&self, hook: &Hook) -> Result<(), RequestError> {
         if hook.url.len() + hook.secret.len() > URL_AND_SECRET_BYTES_MAX {
             return Err(RequestError::new(
                 Code::TooLong,

@@ -81,8 +81,9 @@ pub(in crate::service) async fn finish_pending_deletions(
             tracing::warn!(%user, %fault, "cannot finish deleting an account; will retry");
         }
     }
-    let resting =
-        home.look(|state, _| rows.iter().filter_map(|row| suspended_bot(state, row.conversation)).collect::<Vec<_>>());
+    let resting = home.look(|state, _| {
+        rows.iter().filter_map(|row| suspended_bot_and_owner_of_log(state, row.conversation)).collect::<Vec<_>>()
+    });
     for (bot, owner) in resting.await? {
         if let Err(fault) = delete_orphaned_bot(core, bot, owner).await {
             tracing::warn!(%bot, %fault, "cannot check whether a bot's owner was deleted; will retry");
@@ -92,7 +93,7 @@ pub(in crate::service) async fn finish_pending_deletions(
 }
 
 /// If this is the system log of a suspended bot, returns the bot and its owner.
-fn suspended_bot(state: &StateView<'_>, log: ConversationId) -> Option<(UserId, UserId)> {
+fn suspended_bot_and_owner_of_log(state: &StateView<'_>, log: ConversationId) -> Option<(UserId, UserId)> {
     let Some(ConversationName::System(user)) = log.name() else { return None };
     state.user(user)?.person().bots.bot().filter(|bot| bot.rests).map(|bot| (user, bot.owner))
 }

@@ -48,9 +48,9 @@ impl Accounts {
         let (name, claimed) = (identity_key(issuer, subject), self.core.clock.now());
         let row = NameRow { user, request: ClientMsgId(rand::random()), confirmed: true, claimed };
         let bind = Command::Import(Box::new(Import::Name { name: name.clone(), row }));
-        let bound = self.core.execute(self.name_shard(&name), bind).await;
+        let bound = self.core.execute(self.shard_owning_name(&name), bind).await;
         bound.map(drop).map_err(|fault| match fault.code {
-            Code::NameTaken => identity_taken(),
+            Code::NameTaken => identity_already_linked_error(),
             _ => fault,
         })
     }
@@ -60,11 +60,11 @@ impl Accounts {
     pub async fn check_bind(&self, user: Option<UserId>, issuer: &str, subject: &str) -> Result<(), RequestError> {
         require_issuer_and_subject(issuer, subject)?;
         let bound = self.find_bound_account(&identity_key(issuer, subject)).await?;
-        if bound.is_none() || bound == user { Ok(()) } else { Err(identity_taken()) }
+        if bound.is_none() || bound == user { Ok(()) } else { Err(identity_already_linked_error()) }
     }
 
     async fn find_bound_account(&self, claim: &str) -> Result<Option<UserId>, RequestError> {
-        let shard = self.name_shard(claim);
+        let shard = self.shard_owning_name(claim);
         self.core.find_with_retry_after_catch_up(shard, |state| owner_of_name_key(state, claim)).await
     }
 
@@ -83,7 +83,7 @@ impl Accounts {
         }
         // The same user may have just claimed this account name by signing in on another device.
         match self
-            .name_shard(claim)
+            .shard_owning_name(claim)
             .wait_for(CROSS_SHARD_EFFECTS_TIMEOUT / 5, |state| owner_of_name_key(state, claim))
             .await
         {
@@ -102,8 +102,10 @@ impl Accounts {
         looks.push(claim.to_owned());
         self.reserve_name(name, looks, String::new(), request).await?;
         // If two devices signed in concurrently, use the account that was created first.
-        let bound =
-            self.name_shard(claim).wait_for(CROSS_SHARD_EFFECTS_TIMEOUT, |state| owner_of_name_key(state, claim)).await;
+        let bound = self
+            .shard_owning_name(claim)
+            .wait_for(CROSS_SHARD_EFFECTS_TIMEOUT, |state| owner_of_name_key(state, claim))
+            .await;
         bound.ok_or_else(|| timeout("creating the account"))
     }
 }
@@ -138,7 +140,7 @@ fn require_issuer_and_subject(issuer: &str, subject: &str) -> Result<(), Request
     Ok(())
 }
 
-fn identity_taken() -> RequestError {
+fn identity_already_linked_error() -> RequestError {
     RequestError::new(Code::NameTaken, "this external identity is already linked to another account")
 }
 

@@ -120,7 +120,7 @@ impl Accounts {
         let claimed = claimed(name, &looks).to_owned();
         let seed = AccountSeed { password_phc };
         let claim = Command::ClaimName { name: name.to_owned(), looks, seed, request };
-        let user = match self.core.execute(self.name_shard(&claimed), claim).await? {
+        let user = match self.core.execute(self.shard_owning_name(&claimed), claim).await? {
             Outcome::Claimed { user, .. } => user,
             other => return Err(unexpected(&other)),
         };
@@ -272,7 +272,7 @@ impl Accounts {
     async fn find_all_by_name(&self, names: &[String]) -> Result<Vec<Option<Named>>, RequestError> {
         let (mut accounts, mut shards) = (Vec::with_capacity(names.len()), Vec::new());
         for name in names {
-            let account = self.find_locally(name).await?;
+            let account = self.find_account_in_local_state(name).await?;
             if account.is_none() {
                 shards.extend(self.shards_holding_name(name));
             }
@@ -281,7 +281,7 @@ impl Accounts {
         self.core.catch_up_shards(shards).await?;
         for (name, account) in names.iter().zip(&mut accounts) {
             if account.is_none() {
-                *account = self.find_locally(name).await?;
+                *account = self.find_account_in_local_state(name).await?;
             }
         }
         Ok(accounts)
@@ -289,11 +289,11 @@ impl Accounts {
 
     /// The shards that may hold a name table entry for this name.
     fn shards_holding_name(&self, name: &str) -> Vec<&Arc<Shard>> {
-        name_lookup_keys(name, &self.core.limits).iter().map(|claim| self.name_shard(claim)).collect()
+        name_lookup_keys(name, &self.core.limits).iter().map(|claim| self.shard_owning_name(claim)).collect()
     }
 
     /// Looks up a name's account in this node's local state, which may be stale.
-    async fn find_locally(&self, name: &str) -> Result<Option<Named>, RequestError> {
+    async fn find_account_in_local_state(&self, name: &str) -> Result<Option<Named>, RequestError> {
         let Some(user) = self.find_created_account(name).await? else { return Ok(None) };
         let named = |state: &StateView<'_>| {
             let row = state.user(user).filter(|row| row.is_there())?;
@@ -324,7 +324,7 @@ impl Accounts {
     ) -> Result<Vec<String>, RequestError> {
         let looks = lookalike_keys_to_claim(name, self.core.sequencer.level());
         for claim in name_lookup_keys(name, &self.core.limits) {
-            let shard = self.name_shard(&claim);
+            let shard = self.shard_owning_name(&claim);
             // A name has several lookup keys. The command that reserves the name enforces uniqueness only for the first
             // key, so the other keys must be checked here.
             match shard.look_fresh(|state, _| state.name(&claim).cloned()).await? {
@@ -342,7 +342,7 @@ impl Accounts {
         let confirmed =
             |state: &StateView<'_>| state.name(claimed).filter(|row| row.user == user && row.confirmed).map(|_| ());
         let there = |state: &StateView<'_>| state.user(user).map(|_| ());
-        let claimed = self.name_shard(claimed).wait_for(CROSS_SHARD_EFFECTS_TIMEOUT, confirmed).await;
+        let claimed = self.shard_owning_name(claimed).wait_for(CROSS_SHARD_EFFECTS_TIMEOUT, confirmed).await;
         let created = self.core.home_shard_of(user).wait_for(CROSS_SHARD_EFFECTS_TIMEOUT, there).await;
         claimed.and(created).ok_or_else(|| timeout("creating the account"))
     }
@@ -386,7 +386,7 @@ impl Accounts {
         TimeMs(self.core.clock.now().0 + SESSION_LIFETIME.as_millis() as u64)
     }
 
-    fn name_shard(&self, claim: &str) -> &Arc<Shard> {
+    fn shard_owning_name(&self, claim: &str) -> &Arc<Shard> {
         self.core.shard_of(name_home(claim))
     }
 

@@ -31,7 +31,7 @@ impl OpenDirectCache {
 
     /// Whether all of these 1:1 conversations are known to be open, without reading from disk.
     pub fn all_open(&self, core: &Core, directs: impl Iterator<Item = ConversationId>) -> bool {
-        let unknown = self.filter_uncached(directs);
+        let unknown = self.conversations_not_cached_as_open(directs);
         let is_open = |id: &ConversationId| {
             let row = core.shard_of(*id).look_in_memory(|state, _| state.direct_state(*id)).flatten();
             row.is_some_and(|row| row.is_open())
@@ -48,7 +48,7 @@ impl OpenDirectCache {
         directs: impl Iterator<Item = ConversationId>,
     ) -> Result<Vec<ConversationId>, RequestError> {
         let (mut open, mut closed) = (Vec::new(), Vec::new());
-        for id in self.filter_uncached(directs) {
+        for id in self.conversations_not_cached_as_open(directs) {
             let row = core.shard_of(id).look(|state, _| state.direct_state(id)).await?;
             if row.is_some_and(|row| row.is_open()) { open.push(id) } else { closed.push(id) }
         }
@@ -68,7 +68,7 @@ impl OpenDirectCache {
         core.execute(core.home_shard_of(user), Command::OpenDirect { initiator: user, peer }).await?;
         // Both users exist, so the conversation will open. Its state may still say "no such user", from an attempt made
         // before the other user's account was created. Ignore that result and keep waiting.
-        let known = |state: &StateView<'_>| state.any_conversation(id).and_then(open_result);
+        let known = |state: &StateView<'_>| state.any_conversation(id).and_then(direct_conversation_open_status);
         let shard = core.shard_of(id);
         let is_open = || async {
             shard
@@ -81,7 +81,7 @@ impl OpenDirectCache {
         Ok(())
     }
 
-    fn filter_uncached(&self, directs: impl Iterator<Item = ConversationId>) -> Vec<ConversationId> {
+    fn conversations_not_cached_as_open(&self, directs: impl Iterator<Item = ConversationId>) -> Vec<ConversationId> {
         let mut directs = directs.peekable();
         if directs.peek().is_none() {
             return Vec::new();
@@ -125,7 +125,7 @@ pub(super) async fn add_to_openers_conversation_list(
 
 /// Returns `Some(Ok)` if the 1:1 conversation has been opened, an error if it is being imported, or `None` if it is not
 /// open yet.
-fn open_result(row: &ConversationRow) -> Option<Result<(), RequestError>> {
+fn direct_conversation_open_status(row: &ConversationRow) -> Option<Result<(), RequestError>> {
     match row.direct {
         _ if row.is_importing() => Some(Err(Refusal::Importing.into())),
         Some(direct) if direct.is_open() => Some(Ok(())),

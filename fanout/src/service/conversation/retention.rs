@@ -134,7 +134,7 @@ impl ShardSweep<'_> {
         self.shard.execute(Command::Probe).await?;
         let (set, now) = self.shard.read(|state, records| (records.sealed().clone(), state.time()));
         let untold = self.oldest_undelivered_webhook_time(&set, now);
-        let mut rows = directory::stream_rows(set, LogIndex(0));
+        let mut rows = directory::stream_segment_directory_rows(set, LogIndex(0));
         while let Some(rows) = rows.recv().await {
             let rows = rows?;
             deletion::finish_pending_deletions(self.core, self.shard, &rows, now).await?;

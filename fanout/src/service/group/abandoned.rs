@@ -17,16 +17,19 @@ use crate::{Code, RequestError};
 
 impl Groups {
     /// Drops the entries of deleted users from a list of invitations and join requests.
-    pub(super) async fn hide_deleted_users(&self, pending: &mut Vec<Pending>) -> Result<(), RequestError> {
-        let mut deleted = self.filter_deleted_users(pending.iter().map(|pending| pending.user).collect()).await?;
+    pub(super) async fn drop_pending_joins_of_deleted_users(
+        &self,
+        pending: &mut Vec<Pending>,
+    ) -> Result<(), RequestError> {
+        let mut deleted = self.select_deleted_users(pending.iter().map(|pending| pending.user).collect()).await?;
         deleted.sort_unstable();
         pending.retain(|pending| deleted.binary_search(&pending.user).is_err());
         Ok(())
     }
 
     /// Those of `users` whose accounts are deleted.
-    pub(super) async fn filter_deleted_users(&self, users: Vec<UserId>) -> Result<Vec<UserId>, RequestError> {
-        self.core.filter_users(&users, |state, user| !has_live_account(state, user)).await
+    pub(super) async fn select_deleted_users(&self, users: Vec<UserId>) -> Result<Vec<UserId>, RequestError> {
+        self.core.filter_users_by_account_state(&users, |state, user| !has_live_account(state, user)).await
     }
 
     /// Proposes an invitation or join request. If the group already has too many pending invitations and requests,
@@ -49,7 +52,7 @@ impl Groups {
         let shard = self.core.shard_of(group);
         let users = |state: &StateView<'_>| pending_joins(state, group).iter().map(|pending| pending.user).collect();
         let users: Vec<UserId> = shard.look(|state, _| users(state)).await?;
-        let deleted = self.filter_deleted_users(users).await?;
+        let deleted = self.select_deleted_users(users).await?;
         for &user in &deleted {
             self.cancel_pending_joins(group, user, vec![user]).await?;
         }
@@ -88,13 +91,16 @@ impl Groups {
 
 /// Returns a group's settings, or `None` if the group has no members. Nobody can join an empty group, so any
 /// invitations or join requests left in its settings no longer count.
-pub(super) fn settings_if_not_empty<'a>(state: &StateView<'a>, group: ConversationId) -> Option<&'a GroupSettings> {
+pub(super) fn settings_if_group_has_members<'a>(
+    state: &StateView<'a>,
+    group: ConversationId,
+) -> Option<&'a GroupSettings> {
     let row = state.conversation(group)?;
     row.settings.as_deref().filter(|_| row.group.as_ref().is_some_and(|group| group.member_count > 0))
 }
 
 fn pending_joins<'a>(state: &StateView<'a>, group: ConversationId) -> &'a [Pending] {
-    settings_if_not_empty(state, group).map_or(&[], |settings| &settings.pending)
+    settings_if_group_has_members(state, group).map_or(&[], |settings| &settings.pending)
 }
 
 /// Finds the pending invitations to `group` that `user` sent. Returns the group, the user in whose name to cancel them,

@@ -96,7 +96,8 @@ impl Groups {
         self.check_users_per_change(users.len())?;
         let shard = self.core.shard_of(group);
         shard.look_fresh(|state, _| check_join_requests(state, actor, group, &users)).await??;
-        if let Some(user) = self.core.filter_users(&users, |state, user| !has_live_account(state, user)).await?.first()
+        if let Some(user) =
+            self.core.filter_users_by_account_state(&users, |state, user| !has_live_account(state, user)).await?.first()
         {
             return Err(RequestError::new(
                 Code::NotPending,

@@ -4,7 +4,7 @@ use logstore::id::UserId;
 use sequencer::state::StateView;
 use sequencer::{Command, GroupChange};
 
-use super::quota::groups_of;
+use super::quota::current_groups_of_user;
 use super::{Groups, server_request_id};
 use crate::{Code, RequestError};
 
@@ -31,6 +31,6 @@ impl Groups {
 }
 
 fn changes_to_leave_groups(state: &StateView<'_>, user: UserId) -> Vec<GroupChange> {
-    let (groups, request) = (groups_of(state, user).into_iter(), server_request_id(state.time(), user));
+    let (groups, request) = (current_groups_of_user(state, user).into_iter(), server_request_id(state.time(), user));
     groups.map(|group| GroupChange::new(group, user, request, Vec::new(), vec![user])).collect()
 }

@@ -195,10 +195,13 @@ impl Groups {
         let refuses = |state: &StateView<'_>, user: UserId| {
             user != actor && actor != SYSTEM_USER && state.user(user).is_some_and(|row| !row.person().admits(actor))
         };
-        let out =
-            self.core.filter_users(users, |state, user| !has_live_account(state, user) || refuses(state, user)).await?;
+        let out = self
+            .core
+            .filter_users_by_account_state(users, |state, user| !has_live_account(state, user) || refuses(state, user))
+            .await?;
         let no_user = users.iter().copied().find(|user| !is_user_id(*user));
-        let missing = self.core.filter_users(&out, |state, user| !has_live_account(state, user)).await?;
+        let missing =
+            self.core.filter_users_by_account_state(&out, |state, user| !has_live_account(state, user)).await?;
         match (no_user.or(missing.first().copied()), out.first()) {
             (Some(user), _) => Err(RequestError::new(Code::NoSuchUser, format!("no such user: {user}"))),
             (None, Some(user)) => Err(RequestError::new(

@@ -11,7 +11,7 @@ use sequencer::Record;
 use sequencer::state::{News, Role, SignalBody, StateView};
 
 use super::Groups;
-use super::abandoned::settings_if_not_empty;
+use super::abandoned::settings_if_group_has_members;
 use crate::service::HistoryQuery;
 use crate::service::message::unedited_history;
 use crate::{Code, RequestError};
@@ -47,7 +47,7 @@ impl Groups {
             .await?;
         let requesters: Vec<UserId> = waiting.iter().map(|(_, joiner)| *joiner).filter(|one| *one != user).collect();
         let (invitations, requests) = (waiting.len() - requesters.len(), requesters.len());
-        let abandoned = self.filter_deleted_users(requesters).await?.len();
+        let abandoned = self.select_deleted_users(requesters).await?.len();
         Ok(Unanswered { invitations: invitations as u32, requests: (requests - abandoned) as u32 })
     }
 
@@ -82,7 +82,8 @@ fn parse_pending_join(user: UserId, record: &Record) -> Option<PendingJoin> {
 /// Whether this pending join awaits an answer from `user`: it is their own invitation, or a join request that they may
 /// decide.
 fn awaits_answer_from(state: &StateView<'_>, user: UserId, (group, joiner): PendingJoin) -> bool {
-    let Some(pending) = settings_if_not_empty(state, group).and_then(|settings| settings.pending(joiner)) else {
+    let Some(pending) = settings_if_group_has_members(state, group).and_then(|settings| settings.pending(joiner))
+    else {
         return false;
     };
     let decides = || state.member(group, user).is_some_and(|row| row.is_active() && row.role != Role::Member);

@@ -34,8 +34,9 @@ impl Groups {
         }
         let mut groups = vec![0_u64; busy.len()];
         for shard in shards {
-            let count =
-                |state: &StateView<'_>| busy.iter().map(|user| groups_of(state, *user).len()).collect::<Vec<_>>();
+            let count = |state: &StateView<'_>| {
+                busy.iter().map(|user| current_groups_of_user(state, *user).len()).collect::<Vec<_>>()
+            };
             let here = shard.look(|state, _| count(state)).await?;
             groups.iter_mut().zip(here).for_each(|(groups, here)| *groups += here as u64);
         }
@@ -63,7 +64,7 @@ fn non_members_with_many_groups(
 }
 
 /// Returns the user's current groups on this shard.
-pub(super) fn groups_of(state: &StateView<'_>, user: UserId) -> Vec<ConversationId> {
+pub(super) fn current_groups_of_user(state: &StateView<'_>, user: UserId) -> Vec<ConversationId> {
     let rows = state.conversations_of(user).into_iter();
     let active = rows.filter(|(id, row)| is_group(*id) && row.is_active() && state.conversation(*id).is_some());
     active.map(|(id, _)| id).collect()

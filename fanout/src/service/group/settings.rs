@@ -67,7 +67,7 @@ impl Groups {
     /// Returns a group's details. A non-member can see a group only if they could ask to join it or are invited.
     pub async fn info(&self, reader: UserId, group: ConversationId) -> Result<GroupInfo, RequestError> {
         let mut info = self.info_with_own_pending_join(reader, group).await?;
-        self.hide_deleted_users(&mut info.settings.pending).await?;
+        self.drop_pending_joins_of_deleted_users(&mut info.settings.pending).await?;
         Ok(info)
     }
 

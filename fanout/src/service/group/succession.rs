@@ -50,7 +50,7 @@ impl Groups {
         if let Some(person) = self.first_human_candidate(&candidates).await? {
             return Ok(person);
         }
-        if !self.core.filter_users(&[change.actor], is_bot).await?.is_empty() {
+        if !self.core.filter_users_by_account_state(&[change.actor], is_bot).await?.is_empty() {
             // If a group is owned by a bot and has only bots as members, ownership passes to another bot.
             return Ok(candidates.first().copied().unwrap_or(change.actor));
         }
@@ -78,9 +78,9 @@ impl Groups {
     async fn first_human_candidate(&self, candidates: &[UserId]) -> Result<Option<UserId>, RequestError> {
         let mut fallback = None;
         for some in candidates.chunks(CANDIDATES_PER_READ) {
-            let bots = self.core.filter_users(some, is_bot).await?;
+            let bots = self.core.filter_users_by_account_state(some, is_bot).await?;
             let people: Vec<UserId> = some.iter().copied().filter(|user| !bots.contains(user)).collect();
-            let able = self.core.filter_users(&people, can_sign_in).await?;
+            let able = self.core.filter_users_by_account_state(&people, can_sign_in).await?;
             if let Some(person) = people.iter().find(|user| able.contains(user)) {
                 return Ok(Some(*person));
             }

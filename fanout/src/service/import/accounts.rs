@@ -143,7 +143,10 @@ pub(super) async fn find_existing_account(core: &Core, name: &str, holders: &[Us
     let is_person = |state: &StateView<'_>, user| {
         state.user(user).is_some_and(|row| row.is_there() && row.person().bots.bot().is_none())
     };
-    core.filter_users(&[user], is_person).await?.pop().ok_or_else(|| sequencer::Refusal::NameTaken.into())
+    core.filter_users_by_account_state(&[user], is_person)
+        .await?
+        .pop()
+        .ok_or_else(|| sequencer::Refusal::NameTaken.into())
 }
 
 fn propose(shard: &Shard, commands: Vec<Command>) -> oneshot::Receiver<ProposalResult> {

@@ -117,7 +117,7 @@ impl Media {
     ) -> Result<Download, RequestError> {
         let policy = self.policy()?;
         let row = self.require_media_row(media).await?;
-        if !self.may_attach(user, media, &row, by).await?
+        if !self.may_attach_media_to_message(user, media, &row, by).await?
             && !avatar::is_visible_as_avatar(&self.core, user, media, &row).await?
         {
             return Err(no_such_media());
@@ -146,9 +146,9 @@ impl Media {
         let store = &self.policy()?.store;
         match () {
             () if row.is_uploaded => Ok(()),
-            () if !store.holds(row.place) => Err(not_uploaded()),
+            () if !store.holds(row.place) => Err(not_uploaded_error()),
             () if store.has(media, &row.about).await.map_err(store_error)? => self.uploaded(media).await,
-            () => Err(not_uploaded()),
+            () => Err(not_uploaded_error()),
         }
     }
 
@@ -158,7 +158,7 @@ impl Media {
 
     /// Whether the user may attach the file to a message: they uploaded it or received it in a message. Having seen it
     /// as an avatar is not enough. Otherwise anyone could attach the file, and so prevent its deletion.
-    async fn may_attach(
+    async fn may_attach_media_to_message(
         &self,
         user: UserId,
         media: MediaId,
@@ -309,7 +309,7 @@ fn no_such_media() -> RequestError {
     RequestError::new(Code::NoSuchMedia, "no such media")
 }
 
-fn not_uploaded() -> RequestError {
+fn not_uploaded_error() -> RequestError {
     RequestError::new(Code::NotUploaded, "the file has not been uploaded yet")
 }
 

@@ -58,7 +58,7 @@ impl Media {
         let settling = move |mut outcomes: Vec<SendOutcome>| {
             refused.into_iter().for_each(|(position, fault)| outcomes[position] = Err(fault));
             let settled = referring.into_iter().filter_map(|(position, message, media)| {
-                let place = final_seq(&outcomes[position])?;
+                let place = seq_id_if_outcome_is_final(&outcomes[position])?;
                 Some((message, place, media))
             });
             runtime.spawn(media.record_send_outcomes(settled.collect()));
@@ -126,7 +126,7 @@ impl Media {
 
     async fn record_reference(&self, message: MessageName, media: MediaId) -> Result<(), RequestError> {
         let row = self.require_media_row(media).await?;
-        if !self.may_attach(message.sender, media, &row, None).await? {
+        if !self.may_attach_media_to_message(message.sender, media, &row, None).await? {
             return Err(no_such_media());
         }
         self.check_uploaded(media, &row).await?;
@@ -177,7 +177,7 @@ impl Media {
 }
 
 /// Returns a sent message's seq_id, or 0 if it was permanently refused. Returns `None` if it may still be resent.
-fn final_seq(outcome: &SendOutcome) -> Option<SeqId> {
+fn seq_id_if_outcome_is_final(outcome: &SendOutcome) -> Option<SeqId> {
     match outcome {
         Ok(stored) => Some(stored.seq),
         Err(fault) if !fault.is_of_the_moment() => Some(SeqId(0)),

@@ -96,7 +96,7 @@ impl Media {
                     return Ok(());
                 }
                 swept.seen += 1;
-                match self.sweep_file(shard, media).await {
+                match self.remove_media_if_unreferenced(shard, media).await {
                     Ok(is_removed) => swept.removed += u64::from(is_removed),
                     Err(fault) => {
                         tracing::info!(%fault, %media, "cannot check a media file; will retry");
@@ -113,7 +113,11 @@ impl Media {
     }
 
     /// Updates a file's references, and removes the file if none remain. Returns whether it was removed.
-    async fn sweep_file(self: &Arc<Self>, shard: &Shard, media: MediaId) -> Result<bool, RequestError> {
+    async fn remove_media_if_unreferenced(
+        self: &Arc<Self>,
+        shard: &Shard,
+        media: MediaId,
+    ) -> Result<bool, RequestError> {
         let look = shard.look(|state, _| (state.media(media).cloned(), state.time()));
         let (Some(row), now) = look.await? else { return Ok(false) };
         if row.is_there() {

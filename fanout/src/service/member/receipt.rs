@@ -124,7 +124,7 @@ impl Receipts {
 
     /// Starts reporting read receipts to `badges`, which tracks the unread counts shown on users' phones. A reader's
     /// phones may still show notifications for messages that are now read. Only the first call has an effect.
-    pub(crate) fn report_reads_to(&self, badges: Arc<Mutex<Badges>>) {
+    pub(crate) fn set_badge_tracker(&self, badges: Arc<Mutex<Badges>>) {
         let _ = self.inner.badges.set(badges);
     }
 

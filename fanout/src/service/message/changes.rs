@@ -50,7 +50,7 @@ impl Messages {
         new: (Bytes, Bytes),
     ) -> Result<SeqId, RequestError> {
         let name = MessageName { conversation, sender: user, id: request };
-        let (message, until) = match self.editable_message(user, conversation, seq).await {
+        let (message, until) = match self.read_editable_message_and_deadline(user, conversation, seq).await {
             Ok(message) => message,
             Err(fault) => return self.original_seq_id_if_retry(name, RecordKind::EDIT, fault).await,
         };
@@ -110,8 +110,10 @@ impl Messages {
     ) -> Result<VersionsPage, RequestError> {
         let message = self.read_visible_message(user, conversation, seq).await?;
         let upkeep = |state: &StateView<'_>| state.conversation(conversation).and_then(|row| row.upkeep.clone());
-        let looked =
-            self.core.shard_of(conversation).look(|state, _| (edits_of(state, conversation, seq, user), upkeep(state)));
+        let looked = self
+            .core
+            .shard_of(conversation)
+            .look(|state, _| (visible_edit_seq_ids(state, conversation, seq, user), upkeep(state)));
         let (edits, upkeep) = looked.await?;
         let (mut versions, mut bytes) = (Vec::new(), 0);
         for place in std::iter::once(seq).chain(edits).filter(|place| *place >= from) {
@@ -153,7 +155,7 @@ impl Messages {
     }
 
     /// Returns a message that the user may edit, and the deadline for editing it.
-    async fn editable_message(
+    async fn read_editable_message_and_deadline(
         &self,
         user: UserId,
         conversation: ConversationId,
@@ -294,17 +296,22 @@ fn check_edit_adds_no_media(message: &Record, edit: &Outgoing) -> Result<(), Req
 }
 
 /// A message's stored edits and reactions.
-fn stored_changes<'a>(state: &StateView<'a>, conversation: ConversationId, seq: SeqId) -> Option<&'a Changed> {
+fn stored_edits_and_reactions<'a>(
+    state: &StateView<'a>,
+    conversation: ConversationId,
+    seq: SeqId,
+) -> Option<&'a Changed> {
     state.changes(conversation, ChangesRow::page_of(seq))?.get(seq)
 }
 
 fn has_unpublished_reactions(state: &StateView<'_>, conversation: ConversationId, seq: SeqId) -> bool {
-    stored_changes(state, conversation, seq).is_some_and(|changed| changed.is_untold)
+    stored_edits_and_reactions(state, conversation, seq).is_some_and(|changed| changed.is_untold)
 }
 
 /// The seq_ids of a message's edits that are visible to the user.
-fn edits_of(state: &StateView<'_>, conversation: ConversationId, seq: SeqId, user: UserId) -> Vec<SeqId> {
-    let (Some(changed), Some(member)) = (stored_changes(state, conversation, seq), state.member(conversation, user))
+fn visible_edit_seq_ids(state: &StateView<'_>, conversation: ConversationId, seq: SeqId, user: UserId) -> Vec<SeqId> {
+    let (Some(changed), Some(member)) =
+        (stored_edits_and_reactions(state, conversation, seq), state.member(conversation, user))
     else {
         return Vec::new();
     };
@@ -319,7 +326,8 @@ fn page_of_reacting_users(
     after: UserId,
     limit: usize,
 ) -> ReactorsPage {
-    let changed = stored_changes(state, conversation, seq).filter(|changed| changed.counts().next().is_some());
+    let changed =
+        stored_edits_and_reactions(state, conversation, seq).filter(|changed| changed.counts().next().is_some());
     let Some(changed) = changed else { return ReactorsPage::default() };
     let slots = if text.is_empty() { u32::MAX } else { changed.slots_of(text) };
     let is_asked_for = |reactor: &&Reactor| reactor.user > after && reactor.reactions & slots != 0;

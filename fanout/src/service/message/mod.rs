@@ -18,7 +18,7 @@ use super::conversation::direct::OpenDirectCache;
 use super::media::Media;
 use super::{Core, is_uuid_v7, no_such_conversation, not_member, parse_conversation_id};
 pub(super) use crate::outgoing::Outgoing;
-use crate::read::changes::{ChangeSet, strip_hidden};
+use crate::read::changes::{ChangeSet, strip_changes_to_hidden_messages};
 use crate::read::expiry::exclude_expired;
 use crate::read::pages::{ReadBudget, newest_first, read_oldest_first};
 use crate::read::visibility::VisibleRecords;
@@ -143,7 +143,7 @@ pub(super) async fn unedited_history(
     } else {
         read_oldest_first(&**shard, query.conversation, &wanted, &mut budget).await?
     };
-    strip_hidden(&mut records, &visible);
+    strip_changes_to_hidden_messages(&mut records, &visible);
     let next_from = next_page_start(&records, &wanted, query.newest_first);
     Ok(HistoryPage { records, head, next_from, changes: BTreeMap::new() })
 }

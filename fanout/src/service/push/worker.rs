@@ -106,7 +106,7 @@ pub fn start(
     let decider = PushDecider { services, sequencer: Arc::clone(&sequencer), there, clock, limits };
     let pushes = Arc::new(PushContext { decider, providers, backoff: Mutex::default(), badges });
     if pushes.providers.names().into_iter().any(|name| pushes.providers.supports_badge(name)) {
-        pushes.decider.services.receipts.report_reads_to(Arc::clone(&pushes.badges));
+        pushes.decider.services.receipts.set_badge_tracker(Arc::clone(&pushes.badges));
         tokio::spawn(badge_update::run_badge_updates(Arc::clone(&pushes)));
     }
     for shard in sequencer.shards() {
@@ -294,7 +294,7 @@ impl PushContext {
         let tokens = self.decider.services.devices.list(user).await?;
         // If delivery to all of the user's devices is paused after failures, skip the other checks, since thousands of
         // pushes may be waiting.
-        if let Some(until) = self.all_paused_until(&tokens, now) {
+        if let Some(until) = self.resume_time_if_all_devices_paused(&tokens, now) {
             let at = backoff::next_retry_time(0, Duration::from_millis(until.0 - now.0), now, rand::random());
             return Ok(PushResult::Again(call.clone(), at));
         }
@@ -306,7 +306,7 @@ impl PushContext {
     }
 
     /// If all these devices or their providers are paused, returns when the first pause ends.
-    fn all_paused_until(&self, tokens: &[PushToken], now: TimeMs) -> Option<TimeMs> {
+    fn resume_time_if_all_devices_paused(&self, tokens: &[PushToken], now: TimeMs) -> Option<TimeMs> {
         let backoff = self.backoff.lock();
         let rests: Option<Vec<TimeMs>> =
             tokens.iter().map(|one| backoff.paused_until(&one.token.provider, &one.token.token, now)).collect();

@@ -21,7 +21,7 @@ use sequencer::{AccountSeed, Applied, Batch, Command, GroupChange, Outcome, Reco
 mod random;
 mod traces;
 
-use super::attach::Fence;
+use super::attach::SubscriptionSnapshot;
 use super::fast_path::{FAST_PATH_CONVERSATIONS_MAX, subscribe_if_unchanged};
 use super::filter_gaps::MembershipFilterGapId;
 use super::resume::memberships_of;
@@ -47,7 +47,7 @@ struct Connection {
 
 enum SubscriptionState {
     /// The subscription was requested. Deliveries are buffered until its response arrives.
-    Pending { fence: Option<Fence>, held: Vec<(LogIndex, Vec<(ConversationId, SeqId)>)> },
+    Pending { fence: Option<SubscriptionSnapshot>, held: Vec<(LogIndex, Vec<(ConversationId, SeqId)>)> },
     /// The connection has received everything up to the log entry `as_of`. Later entries arrive in order.
     Live { as_of: LogIndex },
     /// The connection was told to subscribe again.
@@ -244,7 +244,7 @@ impl World {
         let announcement = self.subscription_for(device, connection);
         let mut brought = Brought::default();
         let look = StateView::new(&self.state, &mut brought);
-        let fence = Fence::set(SHARD, &look, &self.unsealed, &self.hub, announcement, u64::MAX);
+        let fence = SubscriptionSnapshot::set(SHARD, &look, &self.unsealed, &self.hub, announcement, u64::MAX);
         let fence =
             fence.expect("the model keeps all state in memory, so the subscription's snapshot can always be taken");
         let stage = SubscriptionState::Pending { fence: Some(fence), held: Vec::new() };

@@ -34,7 +34,7 @@ impl RefreshingTokens {
         RefreshingTokens { on_refresh: Box::new(save), ..self }
     }
 
-    async fn supply_token(&self, rejected: bool) -> Result<String, Error> {
+    async fn current_or_refreshed_access_token(&self, rejected: bool) -> Result<String, Error> {
         let mut current = self.current.lock().await;
         let now = MessageClock::default().server_time(SystemTime::now());
         let needs_refresh = rejected || current.access_expires.0 < now.0 + EXPIRY_MARGIN_MS;
@@ -50,6 +50,6 @@ impl RefreshingTokens {
 
 impl TokenSource for RefreshingTokens {
     fn token(&self, rejected: bool) -> Pin<Box<dyn Future<Output = Result<String, Error>> + Send + '_>> {
-        Box::pin(self.supply_token(rejected))
+        Box::pin(self.current_or_refreshed_access_token(rejected))
     }
 }

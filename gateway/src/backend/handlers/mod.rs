@@ -42,7 +42,7 @@ type Answer = Result<BytesMut, RequestError>;
 
 /// Waits until this node has applied every acknowledged change to the user's account. Fails if the shard that stores
 /// the account has no reachable leader.
-async fn refresh_account(core: &LocalCore, user: UserId) -> Result<(), RequestError> {
+async fn wait_for_account_read_barrier(core: &LocalCore, user: UserId) -> Result<(), RequestError> {
     Ok(core.sequencer().shard_of(ConversationId::system(user)).read_barrier().await?)
 }
 

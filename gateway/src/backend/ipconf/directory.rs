@@ -63,7 +63,10 @@ pub(crate) struct ClientLocation<'a> {
 
 impl GatewayDirectory {
     /// Adds this process's own gateway to the gateway directory. Called at most once.
-    pub(crate) fn list_own(&self, listing: impl Fn(Option<&str>) -> Option<Listing> + Send + Sync + 'static) {
+    pub(crate) fn set_own_listing_source(
+        &self,
+        listing: impl Fn(Option<&str>) -> Option<Listing> + Send + Sync + 'static,
+    ) {
         let _ = self.own.set(Box::new(listing));
     }
 
@@ -83,13 +86,13 @@ impl GatewayDirectory {
     }
 
     /// The current listing (addresses and load) of this process's gateway, as a protobuf message.
-    pub(crate) fn own_listing(&self) -> Option<proto::Listing> {
+    pub(crate) fn local_gateway_listing(&self) -> Option<proto::Listing> {
         Some(self.own.get()?(None)?.encode(Duration::ZERO))
     }
 
     /// Builds a message with this process's own gateway listing and the listings received from any of `sources`.
-    pub(crate) fn listings_from(&self, sources: &[Source], now: Instant) -> proto::Listings {
-        let mut listings = Vec::from_iter(self.own_listing());
+    pub(crate) fn own_and_received_listings(&self, sources: &[Source], now: Instant) -> proto::Listings {
+        let mut listings = Vec::from_iter(self.local_gateway_listing());
         let others = self.others.lock();
         for entry in others.values().filter(|entry| entry.expires > now && sources.contains(&entry.source)) {
             listings.push(entry.listing.encode(LISTING_LIFETIME.saturating_sub(entry.expires - now)));
@@ -99,32 +102,33 @@ impl GatewayDirectory {
 
     /// The gateways for a client, best first. Gateways that share their addresses, as they do behind a load balancer,
     /// appear once. `chance` returns random numbers in [0, 1).
-    pub(crate) fn rank_for(
+    pub(crate) fn rank_gateways_for_client(
         &self,
         client: ClientLocation<'_>,
         now: Instant,
         chance: impl FnMut() -> f64,
     ) -> Vec<Arc<Listing>> {
-        let listings = self.offered_listings(client.requested_host, now);
-        let candidates: Vec<Candidate> = listings.iter().map(|listing| candidate_for(client, listing)).collect();
+        let listings = self.gateways_accepting_clients(client.requested_host, now);
+        let candidates: Vec<Candidate> =
+            listings.iter().map(|listing| gateway_candidate_for_client(client, listing)).collect();
         let ranked = rank(&candidates, chance).into_iter().map(|index| &listings[index]);
         let mut addresses = HashSet::new();
         let distinct = ranked.filter(|listing| addresses.insert((listing.tcp.clone(), listing.websocket.clone())));
         distinct.take(LISTED_MAX).cloned().collect()
     }
 
-    fn offered_listings(&self, requested_host: Option<&str>, now: Instant) -> Vec<Arc<Listing>> {
+    fn gateways_accepting_clients(&self, requested_host: Option<&str>, now: Instant) -> Vec<Arc<Listing>> {
         let own = self.own.get().and_then(|listing| listing(requested_host)).map(Arc::new);
         // Skip this gateway's own entry among the relayed listings. A core node sends each gateway's listing back to
         // it, and that copy may be outdated.
         let own_id = own.as_ref().map(|own| own.id);
         let others = self.others.lock();
         let current = others.values().filter(|entry| entry.expires > now && Some(entry.listing.id) != own_id);
-        current.map(|entry| entry.listing.clone()).chain(own).filter(|listing| listing.is_offered()).collect()
+        current.map(|entry| entry.listing.clone()).chain(own).filter(|listing| listing.accepts_new_clients()).collect()
     }
 }
 
-fn candidate_for(client: ClientLocation<'_>, listing: &Listing) -> Candidate {
+fn gateway_candidate_for_client(client: ClientLocation<'_>, listing: &Listing) -> Candidate {
     let proximity = if Network::any_contains(&listing.networks, client.address) {
         Proximity::SameNetwork
     } else if !client.zone.is_empty() && client.zone == listing.zone {
@@ -165,7 +169,7 @@ mod tests {
 
     fn listed_ids(directory: &GatewayDirectory, now: Instant) -> Vec<u64> {
         let client = ClientLocation { address: [192, 0, 2, 1].into(), zone: "", requested_host: None };
-        directory.rank_for(client, now, || 0.5).iter().map(|listing| listing.id.0).collect()
+        directory.rank_gateways_for_client(client, now, || 0.5).iter().map(|listing| listing.id.0).collect()
     }
 
     #[test]
@@ -173,9 +177,9 @@ mod tests {
         let ([core, peer, gateway], start) = (<[GatewayDirectory; 3]>::default(), Instant::now());
         record(&core, listing(1), Duration::ZERO, start);
         for now in (1..=4).map(|seconds| start + seconds * SECOND) {
-            peer.record(core.listings_from(&[Source::FirstHand], now).listings, Source::Relayed, now);
-            gateway.record(peer.listings_from(&[Source::Relayed], now).listings, Source::Relayed, now);
-            assert_eq!(peer.listings_from(&[Source::FirstHand], now).listings, []);
+            peer.record(core.own_and_received_listings(&[Source::FirstHand], now).listings, Source::Relayed, now);
+            gateway.record(peer.own_and_received_listings(&[Source::Relayed], now).listings, Source::Relayed, now);
+            assert_eq!(peer.own_and_received_listings(&[Source::FirstHand], now).listings, []);
             assert_eq!(listed_ids(&gateway, now), [1]);
         }
         for directory in [core, peer, gateway] {
@@ -195,7 +199,7 @@ mod tests {
     #[test]
     fn a_gateway_is_listed_once_and_only_with_an_address_and_a_weight() {
         let (directory, now) = (GatewayDirectory::default(), Instant::now());
-        directory.list_own(|_| Some(Listing { weight: 0, ..listing(1) }));
+        directory.set_own_listing_source(|_| Some(Listing { weight: 0, ..listing(1) }));
         let without_address = Listing { tcp: String::new(), ..listing(2) };
         for other in [listing(1), without_address, listing(3), Listing { id: GatewayId(4), ..listing(3) }] {
             record(&directory, other, Duration::ZERO, now);

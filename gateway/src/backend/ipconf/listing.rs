@@ -38,7 +38,7 @@ pub(crate) enum Health {
 
 impl Listing {
     /// Whether clients may be sent to this gateway.
-    pub(super) fn is_offered(&self) -> bool {
+    pub(super) fn accepts_new_clients(&self) -> bool {
         self.health != Health::Draining && self.weight > 0 && !(self.tcp.is_empty() && self.websocket.is_empty())
     }
 

@@ -18,7 +18,7 @@ pub(crate) const LISTINGS_REQUEST: [u8; 2] = 970u16.to_le_bytes();
 
 /// Answers a [`LISTINGS_REQUEST`].
 pub(crate) fn listings_for_peer(core: &LocalCore) -> Bytes {
-    core.directory.listings_from(&[Source::FirstHand], Instant::now()).encode_to_vec().into()
+    core.directory.own_and_received_listings(&[Source::FirstHand], Instant::now()).encode_to_vec().into()
 }
 
 /// Keeps this node's gateway directory up to date with the other nodes' listings (reports of gateway addresses and

@@ -30,7 +30,7 @@ struct Simulation {
     history: Vec<Snapshot>,
 }
 
-fn ranked_first(candidates: &[Candidate], random: &mut StdRng) -> usize {
+fn pick_top_ranked_gateway(candidates: &[Candidate], random: &mut StdRng) -> usize {
     rank(candidates, || random.random())[0]
 }
 
@@ -50,7 +50,7 @@ impl Simulation {
     /// Simulates one second, in which `arriving` new clients connect in addition to the clients that reconnect.
     fn step(&mut self, arriving: u64) {
         let reconnecting = self.end_some_connections();
-        let (gateways, far) = self.stale_reports();
+        let (gateways, far) = self.running_gateways_and_last_reports();
         let mut near = far.clone();
         near.iter_mut().take(3).for_each(|candidate| candidate.proximity = Proximity::SameZone);
         for _ in 0..arriving + reconnecting {
@@ -74,7 +74,7 @@ impl Simulation {
 
     /// The running gateways and their reports. A dead gateway that is still listed is left out, because a client that
     /// fails to reach it takes the next one.
-    fn stale_reports(&mut self) -> (Vec<usize>, Vec<Candidate>) {
+    fn running_gateways_and_last_reports(&mut self) -> (Vec<usize>, Vec<Candidate>) {
         let reported = (0..GATEWAYS).filter(|gateway| self.current[*gateway].is_some()).filter_map(|gateway| {
             let second = self.history.len() - self.random.random_range(2..=5);
             let connections = self.history[second][gateway]?;
@@ -120,7 +120,7 @@ impl Outcome {
         (0..self.0[0].len()).map(swings_of).sum()
     }
 
-    fn assert_even_and_steady(&self, when: &str) {
+    fn assert_balanced_without_oscillation(&self, when: &str) {
         let (imbalance, swings) = (self.imbalance(), self.swings());
         println!("{when}: at most {:.1} % from the mean, {swings} swings", 100.0 * imbalance);
         assert!(imbalance <= IMBALANCE_MAX && swings == 0, "{when}");
@@ -129,23 +129,23 @@ impl Outcome {
 
 #[test]
 fn the_load_stays_even_through_a_cold_start_a_crash_and_a_restart() {
-    let mut simulation = Simulation::start(1, ranked_first, 0.0, 10);
-    simulation.run(120).assert_even_and_steady("after all clients connected within 10 s");
+    let mut simulation = Simulation::start(1, pick_top_ranked_gateway, 0.0, 10);
+    simulation.run(120).assert_balanced_without_oscillation("after all clients connected within 10 s");
 
     let orphans = simulation.current[0].take().unwrap();
     simulation.step(orphans);
-    simulation.run(60).assert_even_and_steady("after a gateway crashed");
+    simulation.run(60).assert_balanced_without_oscillation("after a gateway crashed");
 
     simulation.current[0] = Some(0);
     simulation.step(0);
     assert_eq!(simulation.run(240).swings(), 0, "the restarted gateway's load must not overshoot");
-    simulation.run(60).assert_even_and_steady("from four minutes after its restart");
+    simulation.run(60).assert_balanced_without_oscillation("from four minutes after its restart");
 }
 
 #[test]
 fn the_load_stays_even_if_most_clients_prefer_one_zone() {
-    let mut simulation = Simulation::start(2, ranked_first, 0.7, 200);
-    simulation.run(300).assert_even_and_steady("with 70 % of the clients near 3 gateways");
+    let mut simulation = Simulation::start(2, pick_top_ranked_gateway, 0.7, 200);
+    simulation.run(300).assert_balanced_without_oscillation("with 70 % of the clients near 3 gateways");
 }
 
 /// Checks that the simulation detects oscillating load, which the ranking is meant to prevent.

@@ -9,7 +9,7 @@ use super::BATCH_BYTES;
 
 /// Groups the items that are available now into batches, and never waits for more. A batch exceeds [`BATCH_BYTES`] by
 /// at most one item.
-pub(super) fn in_batches<T: Message>(
+pub(super) fn batch_ready_messages<T: Message>(
     items: impl Stream<Item = T> + Send + 'static,
 ) -> impl Stream<Item = Vec<T>> + Send {
     let mut items = Box::pin(items.fuse());
@@ -38,7 +38,7 @@ mod tests {
     #[tokio::test]
     async fn ready_items_are_batched_up_to_the_byte_limit() {
         let items = stream::iter(0..10).map(|_| Bytes::from(vec![0; BATCH_BYTES / 4]));
-        let sizes: Vec<usize> = in_batches(items).map(|batch| batch.len()).collect().await;
+        let sizes: Vec<usize> = batch_ready_messages(items).map(|batch| batch.len()).collect().await;
         assert_eq!(sizes, [4, 4, 2]);
     }
 
@@ -46,7 +46,7 @@ mod tests {
     async fn a_single_item_does_not_wait_for_a_batch() {
         let (items, received) = tokio::sync::mpsc::unbounded_channel::<Bytes>();
         let received = stream::unfold(received, async |mut items| Some((items.recv().await?, items)));
-        let mut batches = Box::pin(in_batches(received));
+        let mut batches = Box::pin(batch_ready_messages(received));
         for n in 1..4 {
             (0..n).for_each(|_| items.send(Bytes::new()).unwrap());
             assert_eq!(batches.next().await.unwrap().len(), n);

@@ -23,7 +23,7 @@ use tonic::{Request, Status, Streaming};
 use super::codec::ProstCodec;
 use super::convert::{self, Malformed};
 use super::core_address::{CoreAddress, decode_cores};
-use super::leaders::Leaders;
+use super::leaders::BucketRangeLeaders;
 use super::proto::{self, answer, news, question};
 use super::request_stream::{RequestStream, Unanswered};
 use super::subscribers::SubscriberDecoder;
@@ -73,7 +73,7 @@ pub(crate) struct CoreLink {
     /// Cancelled when one of the streams ends.
     broken: CancellationToken,
     /// The shard leaders that the core last reported.
-    leads: Mutex<Option<Arc<Leaders>>>,
+    leads: Mutex<Option<Arc<BucketRangeLeaders>>>,
     /// The cluster's core nodes, as the core last reported them.
     cores: Mutex<Vec<CoreAddress>>,
     /// Counts messages sent to this core node because it is the leader of their shard.
@@ -222,7 +222,7 @@ impl CoreLink {
     }
 
     /// The shard leaders, if the core has reported them.
-    pub(crate) fn leaders(&self) -> Option<Arc<Leaders>> {
+    pub(crate) fn leaders(&self) -> Option<Arc<BucketRangeLeaders>> {
         self.leads.lock().clone()
     }
 
@@ -469,7 +469,7 @@ impl CoreLink {
                 let (shard, index) = convert::decode_position(position)?;
                 self.detach_closed_connections(watermarks.confirm_resume(shard, index), gateway);
             }
-            Some(news::What::Leads(leads)) => *self.leads.lock() = Some(Arc::new(Leaders::decode(&leads)?)),
+            Some(news::What::Leads(leads)) => *self.leads.lock() = Some(Arc::new(BucketRangeLeaders::decode(&leads)?)),
             Some(news::What::Cores(list)) => *self.cores.lock() = decode_cores(list.cores),
             Some(news::What::Hint(hint)) => {
                 let operation = u16::try_from(hint.operation).ok().and_then(Operation::from_number);

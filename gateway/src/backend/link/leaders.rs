@@ -9,7 +9,7 @@ use super::proto;
 /// The leader node of each range of hash buckets (conversations are hashed into buckets). Together the ranges cover all
 /// buckets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Leaders {
+pub(crate) struct BucketRangeLeaders {
     /// The first bucket of each range of hash buckets (conversations are hashed into buckets). The list is ascending
     /// and starts at 0.
     begins: Vec<u16>,
@@ -23,9 +23,9 @@ pub(super) fn encode_leaders(begins: impl Iterator<Item = Bucket>, nodes: &[Opti
     proto::Leads { begins: begins.map(|begin| u32::from(begin.0)).collect(), nodes: nodes.iter().map(number).collect() }
 }
 
-impl Leaders {
+impl BucketRangeLeaders {
     /// Decodes and validates the table of leader nodes.
-    pub(super) fn decode(leads: &proto::Leads) -> Result<Leaders, Malformed> {
+    pub(super) fn decode(leads: &proto::Leads) -> Result<BucketRangeLeaders, Malformed> {
         let begins: Result<Vec<u16>, _> = leads.begins.iter().map(|begin| u16::try_from(*begin)).collect();
         let begins = begins.map_err(|_| Malformed("a bucket"))?;
         let covers_all = begins.first() == Some(&0) && begins.is_sorted_by(|a, b| a < b);
@@ -33,7 +33,7 @@ impl Leaders {
             return Err(Malformed("invalid table of shard leaders"));
         }
         let nodes = leads.nodes.iter().map(|node| Some(NodeId(*node)).filter(|node| node.0 != 0)).collect();
-        Ok(Leaders { begins, nodes })
+        Ok(BucketRangeLeaders { begins, nodes })
     }
 
     /// Returns the zero-based index of the hash bucket range that holds a conversation, and that range's leader node.
@@ -56,7 +56,7 @@ mod tests {
     #[test]
     fn every_conversation_maps_to_the_leader_of_its_bucket_range() {
         let (begins, nodes) = ([0, 0x4000, 0x9000].map(Bucket), [Some(NodeId(2)), None, Some(NodeId(3))]);
-        let leads = Leaders::decode(&encode_leaders(begins.into_iter(), &nodes)).unwrap();
+        let leads = BucketRangeLeaders::decode(&encode_leaders(begins.into_iter(), &nodes)).unwrap();
         for conversation in (0..200).map(ConversationId::group) {
             let range = begins.iter().filter(|begin| begin.0 <= conversation.bucket().0).count() - 1;
             assert_eq!(leads.range_and_leader(conversation), (range, nodes[range]));
@@ -67,7 +67,7 @@ mod tests {
     #[test]
     fn ranges_that_do_not_cover_all_buckets_are_refused() {
         let read = |begins: &[u32], nodes: &[u64]| {
-            Leaders::decode(&proto::Leads { begins: begins.to_vec(), nodes: nodes.to_vec() }).is_ok()
+            BucketRangeLeaders::decode(&proto::Leads { begins: begins.to_vec(), nodes: nodes.to_vec() }).is_ok()
         };
         assert!(read(&[0, 5], &[1, 2]));
         assert!(!read(&[], &[]) && !read(&[1], &[1]) && !read(&[0, 0], &[1, 1]));

@@ -19,7 +19,7 @@ impl CoreLink {
     /// refuses the call as unimplemented.
     pub(crate) async fn exchange_listings(&self, directory: &GatewayDirectory) -> Result<(), Status> {
         let mut grpc = ready_grpc_client(self.channel()).await?;
-        let Some(own) = directory.own_listing() else { return Ok(()) };
+        let Some(own) = directory.local_gateway_listing() else { return Ok(()) };
         // Measure the listings' ages from the start of the call, so that a delayed reply cannot extend their lifetime.
         let (began, path) = (Instant::now(), PathAndQuery::from_static(LISTINGS_METHOD_PATH));
         let reply = grpc.unary(Request::new(own), path, ProstCodec::<_, proto::Listings>::default()).await?;
@@ -39,6 +39,6 @@ impl UnaryService<proto::Listing> for ListingsMethod {
     fn call(&mut self, request: Request<proto::Listing>) -> Self::Future {
         let now = Instant::now();
         self.0.record(vec![request.into_inner()], Source::FirstHand, now);
-        future::ready(Ok(Response::new(self.0.listings_from(&[Source::FirstHand, Source::Relayed], now))))
+        future::ready(Ok(Response::new(self.0.own_and_received_listings(&[Source::FirstHand, Source::Relayed], now))))
     }
 }

@@ -50,7 +50,7 @@ use std::time::Duration;
 
 pub(crate) use client::{CoreLink, Handshake, LiveStream, Sender, StreamEnd, handshake};
 pub(crate) use core_address::CoreAddress;
-pub(crate) use leaders::Leaders;
+pub(crate) use leaders::BucketRangeLeaders;
 pub(crate) use request_stream::Unanswered;
 pub(crate) use server::LinkServer;
 pub(crate) use watermarks::Watermarks;

@@ -58,15 +58,15 @@ impl ProgressUpdates {
         }
         let mut changes = Vec::new();
         if self.looks.is_multiple_of(POLLS_PER_POSITION_UPDATE) {
-            changes.extend(self.changed_positions());
-            changes.extend(self.changed_cores());
+            changes.extend(self.dispatched_position_updates());
+            changes.extend(self.core_list_update_if_changed());
         }
         (self.looks, self.next) = (self.looks + 1, now + PROGRESS_POLL_INTERVAL);
-        changes.extend(self.changed_leaders());
+        changes.extend(self.leader_update_if_changed());
         changes
     }
 
-    fn changed_cores(&mut self) -> Option<news::What> {
+    fn core_list_update_if_changed(&mut self) -> Option<news::What> {
         let cores = core_address::encode_cores(self.core.sequencer());
         if cores == self.cores {
             return None;
@@ -75,7 +75,7 @@ impl ProgressUpdates {
         Some(news::What::Cores(proto::Cores { cores }))
     }
 
-    fn changed_positions(&mut self) -> Vec<news::What> {
+    fn dispatched_position_updates(&mut self) -> Vec<news::What> {
         let dispatched = self.core.tails.dispatched();
         let before = self.dispatched.iter().map(Some).chain(std::iter::repeat(None));
         let moved = dispatched.iter().zip(before).filter(|(shard, before)| Some(*shard) != *before);
@@ -85,7 +85,7 @@ impl ProgressUpdates {
         told
     }
 
-    fn changed_leaders(&mut self) -> Option<news::What> {
+    fn leader_update_if_changed(&mut self) -> Option<news::What> {
         let leads: Vec<_> = self.ranges.iter().map(|(_, shard)| shard.leader()).collect();
         if leads == self.leads {
             return None;

@@ -30,7 +30,7 @@ use tonic::metadata::MetadataMap;
 use tonic::server::{Grpc, NamedService, StreamingService, UnaryService};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::batches::in_batches;
+use super::batches::batch_ready_messages;
 use super::codec::ProstCodec;
 use super::core_address::encode_cores;
 use super::listings::ListingsMethod;
@@ -333,7 +333,7 @@ impl StreamingService<proto::Questions> for RequestStreamRpc {
         future::ready(followed.map(|followed| {
             let attaching = Arc::new(Semaphore::new(CONCURRENT_SUBSCRIPTIONS_MAX));
             let asking = RequestHandler { served, followed, attaching, checking: Arc::default() };
-            let answers = in_batches(dispatch_requests(asking, request.into_inner()));
+            let answers = batch_ready_messages(dispatch_requests(asking, request.into_inner()));
             let answers = answers.map(|answers| Ok(proto::Answers { answers }));
             Response::new(answers.take_until(wait_for_shutdown(stopping)).boxed())
         }))

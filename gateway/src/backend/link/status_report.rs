@@ -49,7 +49,7 @@ impl<G: GatewayHandle> StatusReporter<G> {
         }
         let gateway = self.gateway.upgrade()?;
         let said = MessageCountSample { at: Instant::now(), messages: gateway.messages() };
-        let messages_per_second = self.last.as_ref().map_or(0, |last| said.rate_since(last));
+        let messages_per_second = self.last.as_ref().map_or(0, |last| said.messages_per_second_since(last));
         self.last = Some(said);
         Some(proto::Follow {
             listen: self.listen.to_string(),
@@ -63,7 +63,7 @@ impl<G: GatewayHandle> StatusReporter<G> {
 }
 
 impl MessageCountSample {
-    fn rate_since(&self, before: &MessageCountSample) -> u64 {
+    fn messages_per_second_since(&self, before: &MessageCountSample) -> u64 {
         let millis = (self.at - before.at).as_millis().max(1) as u64;
         (self.messages - before.messages).saturating_mul(1000) / millis
     }

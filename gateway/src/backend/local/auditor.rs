@@ -34,9 +34,9 @@ const ADMIN_ACTOR: &str = "admin";
 
 /// When each sampled operation was last recorded.
 #[derive(Default)]
-pub(crate) struct AuditSamples(Mutex<HashMap<Operation, Instant>>);
+pub(crate) struct LastAuditTimeByOperation(Mutex<HashMap<Operation, Instant>>);
 
-impl AuditSamples {
+impl LastAuditTimeByOperation {
     fn is_due(&self, operation: Operation, now: Instant) -> bool {
         let mut recorded = self.0.lock();
         let is_due = recorded.get(&operation).is_none_or(|last| now.duration_since(*last) >= SAMPLE_INTERVAL);
@@ -111,7 +111,7 @@ impl Drop for AuditedAction<'_> {
 
 /// Records in the audit log that an administrator is sending messages as the system user. Sends do not pass through a
 /// request handler, so they are recorded here, without waiting for their outcome.
-pub(crate) fn record_sends(core: &LocalCore, messages: &[Outgoing]) {
+pub(crate) fn audit_admin_system_messages(core: &LocalCore, messages: &[Outgoing]) {
     let destination = |message: &Outgoing| proto::Outgoing {
         conversation: convert::id_bytes(message.conversation.0),
         ..Default::default()
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn a_sampled_operation_is_recorded_at_first_and_then_once_per_interval() {
-        let (samples, start) = (AuditSamples::default(), Instant::now());
+        let (samples, start) = (LastAuditTimeByOperation::default(), Instant::now());
         let times = [start, start + SAMPLE_INTERVAL / 2, start + SAMPLE_INTERVAL];
         assert_eq!(times.map(|now| samples.is_due(Operation::ReadEntries, now)), [true, false, true]);
         assert!(samples.is_due(Operation::ImportSteps, start));

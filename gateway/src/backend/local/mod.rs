@@ -21,7 +21,7 @@ use logstore::id::{HistoryId, TimeMs};
 use sequencer::{Clock, NodeLevel, Sequencer};
 
 use self::about::NodeInfo;
-use self::auditor::AuditSamples;
+use self::auditor::LastAuditTimeByOperation;
 use self::exports::Exports;
 use self::gateway_status::ConnectedGatewayStatuses;
 use super::handles::GatewayHandle;
@@ -48,7 +48,7 @@ pub(crate) struct LocalCore {
     /// Whether the data directory was created by `--dev`. Exports of the directory carry the same flag.
     pub(crate) dev: bool,
     pub(crate) exports: Arc<Exports>,
-    pub(crate) audit_samples: AuditSamples,
+    pub(crate) audit_samples: LastAuditTimeByOperation,
     pub(crate) hooks: Arc<Hooks>,
     pub(crate) about: NodeInfo,
     /// The data format version (level) stored in `node.toml`.

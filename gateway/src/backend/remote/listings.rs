@@ -8,7 +8,7 @@ use crate::backend::ipconf::{EXCHANGE_TIMEOUT, GatewayDirectory, REFRESH_INTERVA
 
 impl<G: GatewayHandle> RemoteCore<G> {
     /// Exchanges gateway listings with the core nodes at regular intervals, for as long as `cores` exists.
-    pub(crate) async fn keep_exchanging_listings(cores: Weak<Self>, directory: Arc<GatewayDirectory>) {
+    pub(crate) async fn run_gateway_listing_exchange_loop(cores: Weak<Self>, directory: Arc<GatewayDirectory>) {
         while let Some(cores) = cores.upgrade() {
             let next = tokio::time::Instant::now() + REFRESH_INTERVAL;
             // Wait for the link to a core node, so that a gateway sends its listing as soon as it has connected.

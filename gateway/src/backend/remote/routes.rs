@@ -23,7 +23,7 @@ use sequencer::PeerTls;
 use smallvec::SmallVec;
 use tokio::sync::watch;
 
-use crate::backend::link::{CoreAddress, CoreLink, Leaders, LiveStream, Sender, handshake};
+use crate::backend::link::{BucketRangeLeaders, CoreAddress, CoreLink, LiveStream, Sender, handshake};
 
 /// After a shard's leader changes, sends keep going to the old leader for this long if messages are still in flight
 /// there. Switching could reorder them. Forwarding through a non-leader costs 1 ms, while resending an out-of-order
@@ -128,14 +128,14 @@ impl Routes {
     fn split_by_route(
         self: &Arc<Self>,
         followed: &Arc<CoreLink>,
-        leads: &Leaders,
+        leads: &BucketRangeLeaders,
         messages: Vec<Outgoing>,
     ) -> SmallVec<[RouteBatch; 2]> {
         let (mut state, now) = (self.state.lock(), Instant::now());
         let mut parts: SmallVec<[RouteBatch; 2]> = SmallVec::new();
         for (position, message) in (0..).zip(messages) {
             let (range, leader) = leads.range_and_leader(message.conversation);
-            let best = self.best_link(&mut state, followed, leader);
+            let best = self.leader_link_or_fallback(&mut state, followed, leader);
             let link = state.route(range).choose(&best, CoreLink::is_open, now);
             let known = parts.iter().position(|part| Arc::ptr_eq(&part.link, &link));
             let at = known.unwrap_or_else(|| {
@@ -148,7 +148,7 @@ impl Routes {
     }
 
     /// Returns the direct link to the leader or, until that link is open, the link used for live deliveries.
-    fn best_link(
+    fn leader_link_or_fallback(
         self: &Arc<Self>,
         state: &mut State,
         followed: &Arc<CoreLink>,

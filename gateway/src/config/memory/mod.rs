@@ -147,7 +147,7 @@ impl MemoryPlan {
         // Leave the last tenth of the budget for requests in flight and for writing segments, which both continue after
         // the node starts refusing messages. Set no such threshold if the explicitly configured sizes alone exceed the
         // budget, because refusing messages could not then keep the process within it.
-        if self.explicit_bytes() <= self.budget {
+        if self.explicitly_configured_bytes() <= self.budget {
             budget.resident_bytes_critical = self.budget / 10 * 9;
         }
         budget.resident_bytes = resident_bytes;
@@ -164,7 +164,7 @@ impl MemoryPlan {
         let beyond_system = self.system.limit().filter(|(limit, _)| self.budget > *limit).map(|(limit, of)| {
             format!("the memory budget of {budget} exceeds the {} available in the {of}", Size(limit / MIB * MIB))
         });
-        let (sizes, sum) = (self.explicit_sizes(), self.explicit_bytes());
+        let (sizes, sum) = (self.explicitly_configured_sizes(), self.explicitly_configured_bytes());
         let beyond_budget = (sum > self.budget).then(|| {
             let each: Vec<String> = sizes.iter().map(|(what, bytes)| format!("{what}: {}", Size(*bytes))).collect();
             format!(
@@ -177,12 +177,12 @@ impl MemoryPlan {
         beyond_system.into_iter().chain(beyond_budget).collect()
     }
 
-    fn explicit_bytes(&self) -> u64 {
-        self.explicit_sizes().iter().fold(0, |sum, (_, bytes)| sum.saturating_add(*bytes))
+    fn explicitly_configured_bytes(&self) -> u64 {
+        self.explicitly_configured_sizes().iter().fold(0, |sum, (_, bytes)| sum.saturating_add(*bytes))
     }
 
     /// The memory settings that the operator set explicitly, each with its total size across all shards.
-    fn explicit_sizes(&self) -> Vec<(String, u64)> {
+    fn explicitly_configured_sizes(&self) -> Vec<(String, u64)> {
         let Config { journal, sequencer, limits, shards, .. } = &self.config;
         let (core, gateway) = (self.config.has_role(RoleName::Core), self.config.has_role(RoleName::Gateway));
         let sizes = [

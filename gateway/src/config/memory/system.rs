@@ -17,11 +17,11 @@ pub(super) struct SystemMemory {
 
 impl SystemMemory {
     pub(super) fn read() -> SystemMemory {
-        SystemMemory::read_under_root(Path::new("/"))
+        SystemMemory::read_memory_limits_under_root(Path::new("/"))
     }
 
     /// Reads the memory limits from the `proc` and cgroup files under the directory `root`.
-    pub(super) fn read_under_root(root: &Path) -> SystemMemory {
+    pub(super) fn read_memory_limits_under_root(root: &Path) -> SystemMemory {
         let read = |path| std::fs::read_to_string(root.join(path)).unwrap_or_default();
         let machine = parse_kib_field(&read("proc/meminfo"), "MemTotal:");
         let (groups, mounts) = (read("proc/self/cgroup"), read("proc/self/mountinfo"));

@@ -25,7 +25,7 @@ fn read_fake_system(files: &[(&str, &str)]) -> SystemMemory {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, text).unwrap();
     }
-    SystemMemory::read_under_root(root.path())
+    SystemMemory::read_memory_limits_under_root(root.path())
 }
 
 #[test]

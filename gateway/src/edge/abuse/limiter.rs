@@ -69,18 +69,18 @@ impl Limiter {
     /// configuration key.
     pub(super) fn report_refusal(&self, address: &AddressState, limit: &'static str, now: Instant) {
         metrics::counter!("skein_rate_limited_total", "limit" => limit).increment(1);
-        if self.may_log(address, now) {
+        if self.log_rate_allows_address(address, now) {
             tracing::warn!(address = %address.ip, limit, "refusing requests from an address that is over its limit");
         }
     }
 
     /// Whether the log rate limit allows another log line about this IP address now.
-    pub(crate) fn may_log_about(&self, ip: IpAddr, now: Instant) -> bool {
-        self.may_log(&self.address(ip, now), now)
+    pub(crate) fn log_rate_allows_ip(&self, ip: IpAddr, now: Instant) -> bool {
+        self.log_rate_allows_address(&self.address(ip, now), now)
     }
 
     /// Whether a log line about this IP address may be written now.
-    pub(super) fn may_log(&self, address: &AddressState, now: Instant) -> bool {
+    pub(super) fn log_rate_allows_address(&self, address: &AddressState, now: Instant) -> bool {
         let mut usage = address.usage.lock();
         let is_due = usage.logged.is_none_or(|at| now >= at + LOG_INTERVAL) && self.log_lines.check().is_ok();
         if is_due {

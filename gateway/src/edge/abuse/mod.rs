@@ -31,4 +31,4 @@ mod traffic;
 pub(crate) use address::network_of;
 pub(crate) use client::{Client, LargeFramePermit};
 pub(crate) use limiter::Limiter;
-pub(crate) use passwords::{PasswordAttempt, hashes_password};
+pub(crate) use passwords::{PasswordAttempt, requires_password_hashing};

@@ -39,25 +39,25 @@ impl LaggingSet {
     /// in the connection registry, so if the position was reused, the answer is for the connection that now occupies
     /// it.
     pub fn has(&self, connection: ConnectionId) -> bool {
-        let (word, bit) = self.word_and_mask(connection);
+        let (word, bit) = self.bitmap_word_and_mask(connection);
         word.load(Ordering::Relaxed) & bit != 0
     }
 
     /// Marks a connection as lagging. It must not be marked already.
     pub(super) fn add(&self, connection: ConnectionId) {
-        let (word, bit) = self.word_and_mask(connection);
+        let (word, bit) = self.bitmap_word_and_mask(connection);
         word.fetch_or(bit, Ordering::Relaxed);
         self.count.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Unmarks a connection. It must be marked.
     pub(super) fn remove(&self, connection: ConnectionId) {
-        let (word, bit) = self.word_and_mask(connection);
+        let (word, bit) = self.bitmap_word_and_mask(connection);
         word.fetch_and(!bit, Ordering::Relaxed);
         self.count.fetch_sub(1, Ordering::Relaxed);
     }
 
-    fn word_and_mask(&self, connection: ConnectionId) -> (&AtomicU64, u64) {
+    fn bitmap_word_and_mask(&self, connection: ConnectionId) -> (&AtomicU64, u64) {
         let place = slab_index(connection);
         (&self.words[place / WORD_BITS], 1 << (place % WORD_BITS))
     }

@@ -68,7 +68,7 @@ pub(super) async fn greet(
             count_admin_refusal(fault);
         }
     })?;
-    if gateway.turns_away(claims.user) {
+    if gateway.must_connect_elsewhere(claims.user) {
         return Err(RequestError::later(
             Code::Draining,
             "this node is drained: connect to another",

@@ -24,4 +24,4 @@ mod task;
 pub(crate) use before_hello::{LargeFrameBuffering, SMALL_FRAME_BYTES};
 pub(crate) use single_request::SingleRequest;
 pub(crate) use state_machine::draining_error;
-pub(crate) use task::drive;
+pub(crate) use task::run_connection_until_closed;

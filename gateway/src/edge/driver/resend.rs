@@ -51,13 +51,13 @@ pub(super) trait Request {
 pub(super) struct Resends<T> {
     pipeline: SendPipeline,
     numbers: u64,
-    requests: HashMap<u64, OpenRequest<T>>,
+    requests: HashMap<u64, UnansweredSendRequest<T>>,
     /// Per-message tracking for resends. Present only while some message has an unknown outcome.
     recovery: Option<Box<RecoveryState>>,
 }
 
 /// An unanswered request.
-struct OpenRequest<T> {
+struct UnansweredSendRequest<T> {
     request: T,
     /// The request's send epoch: a number that the client raises to resume sending after a temporary refusal.
     epoch: u32,
@@ -160,7 +160,7 @@ impl<T: Request> Resends<T> {
         let number = self.next_batch_number();
         let (epoch, count) = (self.pipeline.client_epoch(), messages.len());
         let mut open =
-            OpenRequest { request, epoch, count, messages: Vec::new(), outcomes: Vec::new(), missing: count };
+            UnansweredSendRequest { request, epoch, count, messages: Vec::new(), outcomes: Vec::new(), missing: count };
         if let Some(recovery) = &mut self.recovery {
             open.store_messages(messages.clone());
             recovery.begin(number, messages);
@@ -334,7 +334,7 @@ impl<T: Request> Resends<T> {
     }
 }
 
-impl<T> OpenRequest<T> {
+impl<T> UnansweredSendRequest<T> {
     fn store_messages(&mut self, messages: Vec<Outgoing>) {
         debug_assert_eq!(messages.len(), self.count, "a resent request must have as many messages as the original");
         if self.outcomes.is_empty() {
@@ -389,7 +389,7 @@ impl RecoveryState {
 }
 
 fn record_final_outcome<T>(
-    requests: &mut HashMap<u64, OpenRequest<T>>,
+    requests: &mut HashMap<u64, UnansweredSendRequest<T>>,
     at: MessageIndex,
     outcome: SendOutcome,
     todo: &mut Actions<T>,

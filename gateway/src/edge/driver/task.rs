@@ -45,7 +45,7 @@ const LINGER_BYTES_MAX: usize = 1 << 20;
 const REFUSAL_PAUSE: Duration = Duration::from_millis(20);
 
 /// Serves a connection until it ends.
-pub(crate) async fn drive<S: AsyncRead + AsyncWrite + Unpin>(
+pub(crate) async fn run_connection_until_closed<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     gateway: Arc<Gateway>,
     connection: Arc<Connection>,
@@ -262,13 +262,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
         let limits = self.gateway.limits();
         self.greeting.is_none()
             && self.pause.is_none()
-            && self.has_reply_room()
+            && self.output_queue_can_fit_response()
             && self.connection.accepts_requests(limits.requests_in_flight as usize, UNANSWERED_BYTES_MAX)
     }
 
     /// Whether the output queue has room for another response. Responses may fill it to twice the limit that applies to
     /// pushes, so a client that stops reading eventually gets no more responses.
-    fn has_reply_room(&self) -> bool {
+    fn output_queue_can_fit_response(&self) -> bool {
         self.writing.is_empty()
             || self.writing.len() - self.written + self.connection.queued_bytes()
                 <= 2 * self.connection.queue_limit_bytes()

@@ -20,7 +20,7 @@ use crate::wire::operation::{Operation, Who};
 pub(super) struct NonAdminListenerMarker;
 
 /// Refuses an administrator's request if administrators have a separate listener (`is_moved` is true).
-pub(super) async fn refuse_if_moved(
+pub(super) async fn refuse_if_separate_admin_listener(
     State(is_moved): State<bool>,
     Path(name): Path<String>,
     mut request: Request,
@@ -40,7 +40,7 @@ pub(super) async fn refuse_if_moved(
 }
 
 /// Whether a request is for an admin operation, or carries a service key or an administrator's token.
-pub(super) fn is_administrative(name: &str, bearer: &str) -> bool {
+pub(super) fn is_admin_operation_or_credential(name: &str, bearer: &str) -> bool {
     let needs_admin = Operation::from_name(name).is_some_and(|operation| operation.about().who == Who::Admin);
     needs_admin || is_service_key(bearer) || is_admin_token(bearer)
 }

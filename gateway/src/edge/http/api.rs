@@ -23,12 +23,12 @@ use skein_protocol::limits::{HTTP_REQUEST_BYTES_MAX, HTTP_REQUEST_TIMEOUT, HTTP_
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::HttpState;
-use super::admin::{NonAdminListenerMarker, is_administrative};
+use super::admin::{NonAdminListenerMarker, is_admin_operation_or_credential};
 use super::forwarded::client_address;
 use super::listener::Deadline;
 use crate::backend::Answer;
 use crate::client::MessageClock;
-use crate::edge::abuse::hashes_password;
+use crate::edge::abuse::requires_password_hashing;
 use crate::edge::driver::SingleRequest;
 use crate::edge::session::{Gateway, count_admin_refusal};
 use crate::wire::frame::HEADER_BYTES;
@@ -70,7 +70,7 @@ pub(super) async fn call(State(pages): State<HttpState>, Path(name): Path<String
     let bearer = bearer_token(request.headers()).to_owned();
     let mut response = match answer(&pages.calls, &name, request).await {
         Ok(answer) => answer.into_response(),
-        Err(fault) if is_administrative(&name, &bearer) => {
+        Err(fault) if is_admin_operation_or_credential(&name, &bearer) => {
             count_admin_refusal(&fault);
             error_response(&fault)
         }
@@ -105,7 +105,7 @@ async fn answer(calls: &ApiState, name: &str, request: Request) -> Result<String
     }
     // A request that checks a password releases its concurrency permit here. Such requests wait in their own bounded
     // queues, and their responses are small.
-    let place = Some(place).filter(|_| !hashes_password(operation));
+    let place = Some(place).filter(|_| !requires_password_hashing(operation));
     let answer = Written::answer(operation, run_rate_limited(calls, request, place).await?);
     serde_json::to_string(&answer).map_err(|error| RequestError::new(Code::Internal, error.to_string()))
 }

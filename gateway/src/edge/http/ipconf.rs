@@ -48,7 +48,7 @@ pub(super) async fn list_gateways(State(pages): State<HttpState>, request: Reque
     let address = client_address(peer, request.headers(), &pages.ipconf.trusted_proxies);
     let authority = requested_authority(&request);
     let client = ClientLocation { address, zone: &zone, requested_host: authority.as_ref().map(Authority::host) };
-    let ranked = pages.ipconf.directory.rank_for(client, Instant::now(), rand::random);
+    let ranked = pages.ipconf.directory.rank_gateways_for_client(client, Instant::now(), rand::random);
     let gateways: Vec<Json> = ranked.iter().map(|listing| describe(listing)).collect();
     // Forbid caching, because an HTTP cache would give all of its clients the gateways in the same order.
     ([(CACHE_CONTROL, "no-store")], axum::Json(json!({"gateways": gateways}))).into_response()

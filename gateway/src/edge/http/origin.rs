@@ -19,7 +19,7 @@ use axum::response::{IntoResponse, Response};
 use fanout::{Code, RequestError};
 
 use super::media::json_error_response;
-use super::server::OverTls;
+use super::server::TlsRequestMarker;
 use crate::config::{Config, Origin};
 
 /// The origins that are allowed besides the listener's own.
@@ -51,7 +51,7 @@ fn is_own(origin: &Origin, request: &Request) -> bool {
     let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
     let Some(host) = request.uri().authority().map(|authority| authority.as_str()).or(host) else { return false };
     let has_scheme = |scheme: &str| format!("{scheme}://{host}").parse::<Origin>().is_ok_and(|own| own == *origin);
-    has_scheme("https") || (request.extensions().get::<OverTls>().is_none() && has_scheme("http"))
+    has_scheme("https") || (request.extensions().get::<TlsRequestMarker>().is_none() && has_scheme("http"))
 }
 
 /// Refuses a request from a page that is not allowed, and adds the CORS headers for a page that is.

@@ -138,10 +138,10 @@ impl Readiness {
 
     /// Returns the readiness report. It may be cached for up to half a second.
     pub async fn report(&self) -> Arc<ReadinessReport> {
-        self.report_at(Instant::now()).await
+        self.readiness_report_at(Instant::now()).await
     }
 
-    async fn report_at(&self, now: Instant) -> Arc<ReadinessReport> {
+    async fn readiness_report_at(&self, now: Instant) -> Arc<ReadinessReport> {
         let down =
             |state, waiting_for| Arc::new(ReadinessReport { ready: false, state, waiting_for, shards: Vec::new() });
         match self.phase.load(Ordering::Acquire) {
@@ -251,7 +251,7 @@ mod tests {
         readiness.serve(mock_probe_with_call_counter(asked.clone(), vec![probe(1, true)]), "no").await;
         let mut counts = Vec::new();
         for ms in [0, 1, 499, 500, 999, 1000] {
-            readiness.report_at(start + Duration::from_millis(ms)).await;
+            readiness.readiness_report_at(start + Duration::from_millis(ms)).await;
             counts.push(asked.load(Ordering::Relaxed));
         }
         assert_eq!(counts, [1, 1, 1, 2, 2, 3]);

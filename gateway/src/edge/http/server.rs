@@ -34,7 +34,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::listener::{BoundedListener, ConnectionSlot, Deadline};
-use super::upgrade::list_items;
+use super::upgrade::comma_separated_header_items;
 use crate::edge::transport::ThrottledTlsAcceptor;
 
 /// Once an HTTP/2 connection is this old, it accepts no new requests. Each request extends the connection's deadline,
@@ -48,7 +48,7 @@ pub(super) type Socket = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 /// The request extension that marks a request that arrived over TLS.
 #[derive(Clone, Copy)]
-pub(super) struct OverTls;
+pub(super) struct TlsRequestMarker;
 
 /// Serves `routes` until `stop` is cancelled and the requests in progress are answered.
 pub(super) async fn serve_routes(
@@ -104,7 +104,7 @@ impl HttpConnection {
 
     async fn serve(self, stream: TcpStream, routes: Router) -> io::Result<()> {
         let socket: Socket = match &self.tls {
-            Some(tls) => Either::Right(tls.accept_within(stream, HTTP_REQUEST_TIMEOUT).await?),
+            Some(tls) => Either::Right(tls.accept_tls_with_timeout(stream, HTTP_REQUEST_TIMEOUT).await?),
             None => Either::Left(stream),
         };
         let (closing, routes) = (self.closing.clone(), TowerToHyperService::new(routes));
@@ -126,7 +126,7 @@ impl HttpConnection {
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(ConnectInfo(self.deadline.clone()));
         if self.tls.is_some() {
-            request.extensions_mut().insert(OverTls);
+            request.extensions_mut().insert(TlsRequestMarker);
         }
         if request.version() != Version::HTTP_2 {
             return request;
@@ -162,8 +162,9 @@ fn limit_body_by_memory_budget(body: Body, budget: Arc<Semaphore>) -> Body {
 /// of the plaintext API read until the connection closes.
 pub(super) async fn close_unless_kept_alive(request: Request, next: Next) -> Response {
     let keeps_alive = request.version() == Version::HTTP_2
-        || request.extensions().get::<OverTls>().is_some()
-        || list_items(request.headers(), CONNECTION).any(|option| option.eq_ignore_ascii_case("keep-alive"));
+        || request.extensions().get::<TlsRequestMarker>().is_some()
+        || comma_separated_header_items(request.headers(), CONNECTION)
+            .any(|option| option.eq_ignore_ascii_case("keep-alive"));
     let mut response = next.run(request).await;
     if !keeps_alive {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));

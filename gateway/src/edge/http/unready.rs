@@ -19,7 +19,7 @@ pub(crate) async fn log_while_unready(readiness: Arc<Readiness>) {
         match readiness.waiting_for().await {
             Some(what) => {
                 if let Some(lasted) =
-                    outage.get_or_insert_with(|| Outage::begin(now)).unready_duration_if_warning_due(now)
+                    outage.get_or_insert_with(|| UnreadyPeriod::begin(now)).unready_duration_if_warning_due(now)
                 {
                     tracing::warn!("not ready for {} s, waiting for {what}", lasted.as_secs());
                 }
@@ -35,15 +35,15 @@ pub(crate) async fn log_while_unready(readiness: Arc<Readiness>) {
 }
 
 /// A continuous period during which the process is not ready.
-struct Outage {
+struct UnreadyPeriod {
     began: Instant,
     next_log: Instant,
     is_logged: bool,
 }
 
-impl Outage {
-    fn begin(now: Instant) -> Outage {
-        Outage { began: now, next_log: now + FIRST_WARNING_DELAY, is_logged: false }
+impl UnreadyPeriod {
+    fn begin(now: Instant) -> UnreadyPeriod {
+        UnreadyPeriod { began: now, next_log: now + FIRST_WARNING_DELAY, is_logged: false }
     }
 
     /// Returns how long the process has been unready, if it is time to log another warning.
@@ -63,7 +63,7 @@ mod tests {
     #[test]
     fn an_outage_is_logged_after_ten_seconds_and_then_once_a_minute() {
         let began = Instant::now();
-        let mut outage = Outage::begin(began);
+        let mut outage = UnreadyPeriod::begin(began);
         let logged =
             (0..140).filter_map(|second| outage.unready_duration_if_warning_due(began + Duration::from_secs(second)));
         assert_eq!(logged.map(|lasted| lasted.as_secs()).collect::<Vec<_>>(), [10, 70, 130]);

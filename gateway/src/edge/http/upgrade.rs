@@ -49,7 +49,9 @@ pub(super) async fn open_websocket(State(state): State<HttpState>, mut request: 
 }
 
 fn is_websocket_upgrade(request: &Request) -> bool {
-    let lists = |name, value: &str| list_items(request.headers(), name).any(|item| item.eq_ignore_ascii_case(value));
+    let lists = |name, value: &str| {
+        comma_separated_header_items(request.headers(), name).any(|item| item.eq_ignore_ascii_case(value))
+    };
     request.method() == Method::GET
         && request.version() == Version::HTTP_11
         && lists(CONNECTION, "upgrade")
@@ -102,14 +104,14 @@ async fn take_over_socket(upgrade: OnUpgrade, guard: ConnectionGuard, encoding: 
 /// Computes `Sec-WebSocket-Accept`, which proves to the client that the server has understood the handshake.
 fn derive_accept_key(headers: &HeaderMap) -> Result<String, RequestError> {
     let is_nonce = |key: &&str| STANDARD.decode(key).is_ok_and(|nonce| nonce.len() == 16);
-    let key = list_items(headers, SEC_WEBSOCKET_KEY).next().filter(is_nonce);
+    let key = comma_separated_header_items(headers, SEC_WEBSOCKET_KEY).next().filter(is_nonce);
     let key = key.ok_or_else(|| RequestError::new(Code::BadField, "sec-websocket-key: must be 16 bytes in base64"))?;
     Ok(STANDARD
         .encode(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, format!("{key}{WEBSOCKET_ACCEPT_GUID}").as_bytes())))
 }
 
 fn choose_encoding(headers: &HeaderMap) -> Result<Encoding, RequestError> {
-    let offered = || list_items(headers, SEC_WEBSOCKET_PROTOCOL);
+    let offered = || comma_separated_header_items(headers, SEC_WEBSOCKET_PROTOCOL);
     if offered().any(|name| name == JSON_SUBPROTOCOL) {
         return Ok(Encoding::Json);
     }
@@ -121,7 +123,7 @@ fn choose_encoding(headers: &HeaderMap) -> Result<Encoding, RequestError> {
 }
 
 /// The items of a header whose value is a comma-separated list.
-pub(super) fn list_items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+pub(super) fn comma_separated_header_items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
     let lines = headers.get_all(name).into_iter().filter_map(|line| line.to_str().ok());
     lines.flat_map(|line| line.split(',')).map(str::trim).filter(|item| !item.is_empty())
 }

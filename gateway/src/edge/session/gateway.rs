@@ -122,7 +122,7 @@ impl Gateway {
 
     /// Turns users away and asks the connected ones to reconnect elsewhere, waiting up to `limit` for their requests in
     /// flight. Administrators are still served, so that they can follow or cancel the drain.
-    pub(crate) async fn send_users_away(&self, limit: Duration) {
+    pub(crate) async fn drain_user_connections(&self, limit: Duration) {
         self.is_drained.store(true, Ordering::SeqCst);
         let users = self.user_connections();
         self.ask_to_reconnect(|| users.clone(), "this node is drained", tokio::time::Instant::now() + limit).await;
@@ -135,14 +135,14 @@ impl Gateway {
         users
     }
 
-    /// Undoes [`Gateway::send_users_away`].
-    pub(crate) fn accept_users(&self) {
+    /// Undoes [`Gateway::drain_user_connections`].
+    pub(crate) fn resume_accepting_users(&self) {
         self.is_drained.store(false, Ordering::SeqCst);
     }
 
     /// Whether this user must connect to another node because this one is drained. Administrators and backend services,
     /// which have the user id 0, are never turned away.
-    pub(crate) fn turns_away(&self, user: UserId) -> bool {
+    pub(crate) fn must_connect_elsewhere(&self, user: UserId) -> bool {
         user != UserId(0) && self.is_drained()
     }
 

@@ -6,7 +6,7 @@ use crate::backend::ipconf::Health;
 impl Gateway {
     /// Returns the gateway's health, which determines whether it should get new clients. `can_store` tells whether its
     /// core node can store messages.
-    pub(crate) fn listing_health(&self, can_store: bool) -> Health {
+    pub(crate) fn health_for_gateway_selection(&self, can_store: bool) -> Health {
         let is_full = self.connections() as u64 >= self.limits().connections;
         if self.is_stopping() || self.is_drained() {
             Health::Draining

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::tcp::connection_limit_error;
 pub(crate) use self::tls::ThrottledTlsAcceptor;
 use super::abuse::Client;
-use super::driver::{LargeFrameBuffering, drive};
+use super::driver::{LargeFrameBuffering, run_connection_until_closed};
 use super::session::{ConnectionGuard, Gateway};
 use crate::config::Network;
 
@@ -58,7 +58,10 @@ async fn serve(guard: ConnectionGuard, mut stream: TcpStream, handshakes: Option
         return;
     }
     let Some(handshakes) = handshakes else { return serve_connection(guard, stream).await };
-    match handshakes.accept_within(stream, Duration::from_secs(guard.gateway().limits().handshake_seconds)).await {
+    match handshakes
+        .accept_tls_with_timeout(stream, Duration::from_secs(guard.gateway().limits().handshake_seconds))
+        .await
+    {
         Ok(stream) => serve_connection(guard, stream).await,
         Err(error) => tracing::debug!(%error, "TLS handshake failed"),
     }
@@ -92,7 +95,7 @@ async fn client_address(gateway: &Gateway, stream: &mut TcpStream) -> io::Result
     // Do not treat it as an error if a client, such as a health check, connects and closes again.
     if let Err(error) = &source
         && error.kind() == io::ErrorKind::InvalidData
-        && gateway.limiter().may_log_about(peer, Instant::now())
+        && gateway.limiter().log_rate_allows_ip(peer, Instant::now())
     {
         tracing::warn!(%peer, %error, "no PROXY protocol header from an address in abuse.proxy_protocol_from");
     }
@@ -101,7 +104,13 @@ async fn client_address(gateway: &Gateway, stream: &mut TcpStream) -> io::Result
 
 /// Serves a socket until it closes, and then unregisters its connection.
 async fn serve_connection<S: AsyncRead + AsyncWrite + Unpin>(guard: ConnectionGuard, stream: S) {
-    drive(stream, Arc::clone(guard.gateway()), Arc::clone(guard.connection()), LargeFrameBuffering::NeedPermit).await;
+    run_connection_until_closed(
+        stream,
+        Arc::clone(guard.gateway()),
+        Arc::clone(guard.connection()),
+        LargeFrameBuffering::NeedPermit,
+    )
+    .await;
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ impl ThrottledTlsAcceptor {
 
     /// Performs the handshake. Its future and stream are boxed, since otherwise every connection's task would reserve
     /// space for them, even without TLS.
-    pub(crate) async fn accept_within(
+    pub(crate) async fn accept_tls_with_timeout(
         &self,
         stream: TcpStream,
         within: Duration,

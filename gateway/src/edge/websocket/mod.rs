@@ -23,7 +23,7 @@ use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use self::stream::FrameStream;
-use super::driver::{LargeFrameBuffering, drive};
+use super::driver::{LargeFrameBuffering, run_connection_until_closed};
 use super::session::ConnectionGuard;
 
 /// The name of the JSON subprotocol in `Sec-WebSocket-Protocol`.
@@ -52,5 +52,5 @@ where
     // The stream owns the guard, so the connection stays registered until the driver drops the stream. It is boxed,
     // because the task would otherwise reserve room for several copies.
     let stream = Box::new(FrameStream::new(guard, socket, early_bytes, encoding));
-    drive(stream, gateway, connection, large_frames).await;
+    run_connection_until_closed(stream, gateway, connection, large_frames).await;
 }

@@ -26,7 +26,7 @@ pub fn convert_to_cluster(config: &Config, now: &str) -> Result<ClusterFile, Sta
     let lock = DataDir::lock(dir, &owner_of_this_process(config.listen, now))?;
     let identity = lock.known_identity()?.ok_or_else(not_a_node)?;
     if identity.key.is_some() {
-        return earlier_conversion(config, &identity);
+        return cluster_file_of_prior_conversion(config, &identity);
     }
     require_convertible(config, &identity)?;
     let own = ClusterNode { node: identity.node, address, key: rand::random() };
@@ -39,7 +39,7 @@ pub fn convert_to_cluster(config: &Config, now: &str) -> Result<ClusterFile, Sta
 
 /// Returns the cluster file that an earlier conversion of this standalone node wrote. Fails if the node became part of
 /// a cluster in any other way.
-fn earlier_conversion(config: &Config, identity: &Identity) -> Result<ClusterFile, StartError> {
+fn cluster_file_of_prior_conversion(config: &Config, identity: &Identity) -> Result<ClusterFile, StartError> {
     let file = ClusterFile::read(&config.data_dir)?;
     file.filter(|file| file.nodes.len() == 1 && file.peering(identity).is_ok()).ok_or_else(|| {
         StartError::new(

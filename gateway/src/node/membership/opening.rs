@@ -6,7 +6,7 @@ use logstore::Journal;
 use logstore::io::{Part, Written};
 use sequencer::{MemberOptions, PeerList, Peering, Sequencer, SequencerOptions, Startup};
 
-use super::rejoin::Loss;
+use super::rejoin::ReplicaLossCause;
 use super::removal::leave_during_start;
 use super::{CachedPeers, Member};
 use crate::config::Size;
@@ -19,7 +19,7 @@ use crate::node::{PreparedNode, keys, peer_address, recover_journal, sequencer_o
 /// Why a cluster node could not open its shards.
 enum OpenError {
     /// This node's replicas are unusable, but its peers may supply new ones.
-    Lost(Loss, StartError),
+    Lost(ReplicaLossCause, StartError),
     Other(StartError),
 }
 
@@ -67,13 +67,15 @@ impl PreparedNode {
         let member_options = self.member_options(member, cached)?;
         self.http_server.readiness.wait_for("the journal to be recovered");
         let journal = recover_journal(config, written.clone()).await?.map_err(|failure| match failure {
-            logstore::Error::Rot { .. } => OpenError::Lost(Loss::Corrupt, error::from_logstore(failure, dir)),
+            logstore::Error::Rot { .. } => {
+                OpenError::Lost(ReplicaLossCause::Corrupt, error::from_logstore(failure, dir))
+            }
             _ => OpenError::Other(error::from_logstore(failure, dir)),
         })?;
         // A sole founder has no peer that could tell it that the cluster exists already. It would create a second one.
         if member.file.nodes.len() == 1 && member.joined.is_none() && journal.shards().is_empty() && !is_founding(dir) {
             close(journal).await;
-            return Err(OpenError::Lost(Loss::Missing, self.founder_without_journal_error()));
+            return Err(OpenError::Lost(ReplicaLossCause::Missing, self.founder_without_journal_error()));
         }
         self.report_progress(member, member_options.startup.clone(), written.clone());
         let options = SequencerOptions { shards: member.file.shards, ..sequencer_options(config, &self.identity) };
@@ -93,7 +95,7 @@ impl PreparedNode {
             }
             Err(failure @ (sequencer::Error::NoReplicas { .. } | sequencer::Error::ReplicaLost { .. })) => {
                 close(journal).await;
-                Err(OpenError::Lost(Loss::Missing, error::from_sequencer(failure, dir)))
+                Err(OpenError::Lost(ReplicaLossCause::Missing, error::from_sequencer(failure, dir)))
             }
             Err(failure) => Err(error::from_sequencer(failure, dir).into()),
         }

@@ -33,7 +33,7 @@ pub(super) const DAMAGED_DIR: &str = "damaged";
 
 /// How a node's replicas became unusable.
 #[derive(Clone, Copy)]
-pub(super) enum Loss {
+pub(super) enum ReplicaLossCause {
     /// The journal is corrupt.
     Corrupt,
     /// The journal has no replicas.
@@ -47,14 +47,14 @@ struct Rejoining {
     key: Hex,
 }
 
-impl Loss {
+impl ReplicaLossCause {
     /// How long to wait for the cluster to admit this node again. With a corrupt journal the node gives up after a
     /// timeout, because the operator may have to repair the journal. With a missing journal the node has no
     /// alternative, so it waits forever.
     fn patience(self) -> Duration {
         match self {
-            Loss::Corrupt => CLUSTER_UNREACHABLE_TIMEOUT,
-            Loss::Missing => Duration::MAX,
+            ReplicaLossCause::Corrupt => CLUSTER_UNREACHABLE_TIMEOUT,
+            ReplicaLossCause::Missing => Duration::MAX,
         }
     }
 }
@@ -65,7 +65,7 @@ impl PreparedNode {
     pub(super) async fn rejoin(
         &mut self,
         member: &Member,
-        loss: Loss,
+        loss: ReplicaLossCause,
         cause: StartError,
     ) -> Result<Member, StartError> {
         let can_rejoin = self.identity.level >= Level::FIFTH && !self.peer_addresses(member)?.is_empty();
@@ -87,7 +87,10 @@ impl PreparedNode {
                 // The `REJOINING_FILE` is kept after a failure, because the cluster may already have admitted an
                 // earlier process with the key in that file.
                 let remedy = format!("start again, or remove {} to use the old replicas", path.display());
-                let joined = self.join_client(member, rejoining)?.until_answered(Loss::Corrupt.patience()).await;
+                let joined = self
+                    .join_client(member, rejoining)?
+                    .retry_until_admitted_or_refused(ReplicaLossCause::Corrupt.patience())
+                    .await;
                 let joined = joined.map_err(|failure| StartError::new(StartError::from(failure).what, remedy))?;
                 let admission = self.own_admission(member, joined)?;
                 self.finish_rejoin(member, rejoining, &admission).map(Some)
@@ -104,7 +107,7 @@ impl PreparedNode {
         admission: &Admission,
     ) -> Result<Member, StartError> {
         let dir = self.config.data_dir.clone();
-        set_replicas_aside(&dir)?;
+        move_replicas_to_damaged_dir(&dir)?;
         // Keep the addresses in `cluster.toml`, because they may be proxies that only this node uses.
         let mut file = member.file.clone();
         file.nodes.iter_mut().filter(|one| one.node == admission.node).for_each(|own| own.key = rejoining.key.0);
@@ -176,7 +179,7 @@ async fn request_first_readmission(
     key_file: &Path,
     cause: StartError,
 ) -> Result<Joined, StartError> {
-    let (failure, remedy) = match client.until_answered(patience).await {
+    let (failure, remedy) = match client.retry_until_admitted_or_refused(patience).await {
         Ok(joined) => return Ok(joined),
         Err(JoinFailure::Refused(failure)) => {
             remove_if_exists(key_file)?;
@@ -191,7 +194,7 @@ async fn request_first_readmission(
 }
 
 /// Moves the replicas into [`DAMAGED_DIR`]. A directory that is a mount point cannot be moved, and is emptied instead.
-fn set_replicas_aside(dir: &Path) -> Result<(), StartError> {
+fn move_replicas_to_damaged_dir(dir: &Path) -> Result<(), StartError> {
     let damaged = dir.join(DAMAGED_DIR);
     private::create_dir_all(&damaged).map_err(io("create", &damaged))?;
     for name in REPLICA_DIRS.into_iter().filter(|name| dir.join(name).exists()) {

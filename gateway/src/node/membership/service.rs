@@ -29,8 +29,8 @@ pub(in crate::node) fn follow_cluster_map(node: &Node) {
     let counted = components.clone();
     node.components.sequencer.count_clients_with(move || counted.upgrade().map_or(0, |all| count_clients(&all)));
     let (id, readiness, limit) = (node.identity.node, node.http_server.readiness.clone(), node.config.drain_timeout.0);
-    tokio::spawn(follow_own_state(components.clone(), id, readiness, limit));
-    tokio::spawn(run_upkeep(components, id, key, node.config.data_dir.join(DAMAGED_DIR)));
+    tokio::spawn(drain_or_resume_as_map_changes(components.clone(), id, readiness, limit));
+    tokio::spawn(run_membership_maintenance_loop(components, id, key, node.config.data_dir.join(DAMAGED_DIR)));
 }
 
 /// Counts the user connections and standalone gateways that are still connected to this node. A drain waits for them to
@@ -41,7 +41,12 @@ fn count_clients(components: &Components) -> usize {
 
 /// Takes the node out of service while the cluster map marks it as drained, and returns it to service afterwards.
 /// Clients get up to `limit` to finish their requests.
-async fn follow_own_state(components: Weak<Components>, node: NodeId, readiness: Arc<Readiness>, limit: Duration) {
+async fn drain_or_resume_as_map_changes(
+    components: Weak<Components>,
+    node: NodeId,
+    readiness: Arc<Readiness>,
+    limit: Duration,
+) {
     let mut was_drained = false;
     while let Some(components) = components.upgrade() {
         let map = components.sequencer.cluster_map();
@@ -53,11 +58,11 @@ async fn follow_own_state(components: Weak<Components>, node: NodeId, readiness:
         match (std::mem::replace(&mut was_drained, is_drained), is_drained) {
             (false, true) => {
                 tracing::info!("this node is drained: asking its clients to reconnect elsewhere");
-                components.gateway.send_users_away(limit).await;
+                components.gateway.drain_user_connections(limit).await;
             }
             (true, false) => {
                 tracing::info!("this node is in service again");
-                components.gateway.accept_users();
+                components.gateway.resume_accepting_users();
             }
             _ => {}
         }
@@ -78,7 +83,7 @@ fn has_core_in_service(sequencer: &Sequencer, map: &ClusterMap) -> bool {
 
 /// Publishes this node's address for gateways, deletes the metadata of removed nodes, and deletes damaged replicas that
 /// were set aside. `key` is the key of this node's data directory.
-async fn run_upkeep(components: Weak<Components>, node: NodeId, key: u128, damaged: PathBuf) {
+async fn run_membership_maintenance_loop(components: Weak<Components>, node: NodeId, key: u128, damaged: PathBuf) {
     let mut has_damaged_replicas = damaged.exists();
     while let Some(components) = components.upgrade() {
         if let Some(map) = components.sequencer.cluster_map()

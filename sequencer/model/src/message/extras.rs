@@ -109,7 +109,7 @@ pub fn join(extras: &[u8], content: &[u8]) -> Bytes {
 /// Splits a stored body into extras and content. A body with a malformed prefix is treated as all content.
 #[inline]
 pub fn split(kind: RecordKind, body: &[u8]) -> (&[u8], &[u8]) {
-    let parts = if kind.has_extras() { try_split(body) } else { None };
+    let parts = if kind.has_extras() { try_split_extras_and_content(body) } else { None };
     parts.unwrap_or((&[], body))
 }
 
@@ -121,7 +121,7 @@ pub fn media_of(kind: RecordKind, body: &[u8]) -> Vec<MediaId> {
 }
 
 #[inline]
-fn try_split(body: &[u8]) -> Option<(&[u8], &[u8])> {
+fn try_split_extras_and_content(body: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut rest = body;
     let length = usize::try_from(decode_varint(&mut rest).ok()?).ok()?;
     rest.split_at_checked(length).filter(|(extras, _)| !extras.is_empty())

@@ -66,7 +66,7 @@ pub struct LogEnd {
 /// Rehearses a recovery in memory, and reports its result. Nothing is written to `disk`.
 pub fn inspect(disk: &Arc<dyn Disk>) -> Result<SurvivorReport> {
     let disk = logstore::io::scratch(disk.clone());
-    let (logs, damage) = seal_logs(&disk)?;
+    let (logs, damage) = flush_shard_logs_to_segments(&disk)?;
     let sets = open_all_segments(&disk, &logs.iter().map(|log| log.shard).collect::<Vec<_>>())?;
     let mut erasures = BTreeSet::new();
     for (set, missing) in sets.iter().zip(missing_erasures(&sets)?).filter(|(_, missing)| !missing.is_empty()) {
@@ -81,8 +81,8 @@ pub fn inspect(disk: &Arc<dyn Disk>) -> Result<SurvivorReport> {
 /// The caller then removes the state stores, and replaces the journal.
 pub fn recover(disk: &Arc<dyn Disk>, history: HistoryId, node: NodeId) -> Result<NewHistory> {
     if !new_history::has_begun(disk, &shards_with_segments(disk)?, history) {
-        seal_logs(disk)?;
-        repeat_erasures(&open_all_segments(disk, &shards_with_segments(disk)?)?, disk)?;
+        flush_shard_logs_to_segments(disk)?;
+        apply_missing_erasures(&open_all_segments(disk, &shards_with_segments(disk)?)?, disk)?;
     }
     new_history::begin(disk, &shards_with_segments(disk)?, history, node)
 }
@@ -95,7 +95,7 @@ fn shards_with_segments(disk: &Arc<dyn Disk>) -> Result<Vec<ShardId>> {
 
 /// Moves every data shard's log into segment files. Returns where each log ends, and descriptions of the corruption
 /// found in the journal.
-fn seal_logs(disk: &Arc<dyn Disk>) -> Result<(Vec<LogEnd>, Vec<String>)> {
+fn flush_shard_logs_to_segments(disk: &Arc<dyn Disk>) -> Result<(Vec<LogEnd>, Vec<String>)> {
     let (journal, damage) = Journal::open_around_damage(disk.clone(), JournalOptions::default())?;
     let mut pending: BTreeSet<ShardId> = journal.shards().into_iter().chain(shards_with_segments(disk)?).collect();
     pending.remove(&ShardId::META);
@@ -144,7 +144,7 @@ fn apply_journal(replica: &mut ReplayedShard, journal: &Journal, shard: ShardId)
 
 /// Returns, for each shard, the user erasures that it may have lost but that are recorded on another shard.
 fn missing_erasures(sets: &[Arc<SegmentSet>]) -> Result<Vec<Erased>> {
-    let recorded = sets.iter().map(|set| erasure::recorded_in(set)).collect::<Result<Vec<_>>>()?;
+    let recorded = sets.iter().map(|set| erasure::erasures_recorded_in_segments(set)).collect::<Result<Vec<_>>>()?;
     let mut latest = BTreeMap::<UserId, TimeMs>::new();
     for (user, row) in recorded.iter().flatten() {
         latest.entry(*user).and_modify(|asked| *asked = row.asked.max(*asked)).or_insert(row.asked);
@@ -152,7 +152,9 @@ fn missing_erasures(sets: &[Arc<SegmentSet>]) -> Result<Vec<Erased>> {
     let missing_from = |(set, recorded): (&Arc<SegmentSet>, &Erased)| -> Result<Erased> {
         let log_time = set.manifest().segments().last().map_or(TimeMs(0), |info| info.log_time);
         let mut missing = Erased::new();
-        for (user, asked) in latest.iter().filter(|(user, asked)| may_lack(recorded.get(*user), **asked, log_time)) {
+        for (user, asked) in
+            latest.iter().filter(|(user, asked)| may_lack_erasure(recorded.get(*user), **asked, log_time))
+        {
             let earlier = recorded.get(user).map_or(LogIndex(0), |row| row.upto);
             missing.insert(*user, ErasedRow { upto: erasure::last_entry_at(set, *asked)?.max(earlier), asked: *asked });
         }
@@ -163,11 +165,11 @@ fn missing_erasures(sets: &[Arc<SegmentSet>]) -> Result<Vec<Erased>> {
 
 /// Whether a shard whose log ends at `log_time` may lack an erasure that was requested at `asked`. `recorded` is the
 /// shard's latest erasure of the same user.
-fn may_lack(recorded: Option<&ErasedRow>, asked: TimeMs, log_time: TimeMs) -> bool {
+fn may_lack_erasure(recorded: Option<&ErasedRow>, asked: TimeMs, log_time: TimeMs) -> bool {
     recorded.is_none_or(|row| row.asked < asked && log_time.0 <= asked.0.saturating_add(ERASURE_REQUEST_MS_MAX))
 }
 
-fn repeat_erasures(sets: &[Arc<SegmentSet>], disk: &Arc<dyn Disk>) -> Result<()> {
+fn apply_missing_erasures(sets: &[Arc<SegmentSet>], disk: &Arc<dyn Disk>) -> Result<()> {
     for (set, missing) in sets.iter().zip(missing_erasures(sets)?).filter(|(_, missing)| !missing.is_empty()) {
         let rewritten = erasure::rewrite(disk, set, &missing)?;
         let manifest =

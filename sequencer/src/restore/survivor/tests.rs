@@ -66,7 +66,7 @@ fn assert_recovered(disk: &Arc<dyn Disk>) {
     let sets = open_all_segments(disk, &SHARDS).unwrap();
     assert_eq!(causality::check(&sets).unwrap(), []);
     for (shard, set) in SHARDS.into_iter().zip(&sets) {
-        assert!(erasure::recorded_in(set).unwrap().contains_key(&ERASED_USER), "shard {shard}");
+        assert!(erasure::erasures_recorded_in_segments(set).unwrap().contains_key(&ERASED_USER), "shard {shard}");
         let replica = ReplayedShard::open(disk, shard).unwrap();
         assert_eq!(replica.read_state(|state| (state.history(), state.incarnation())), (Some(NEW_HISTORY), 2));
         let members = replica.membership().membership();
@@ -112,8 +112,8 @@ fn a_recovery_can_be_repeated_after_a_crash_at_any_step() {
 fn a_shard_may_lack_an_erasure_unless_it_records_it_or_its_log_continues_long_after_it() {
     let (asked, soon, late) = (TimeMs(500_000), TimeMs(501_000), TimeMs(900_000));
     let row = |ms| ErasedRow { upto: LogIndex(7), asked: TimeMs(ms) };
-    assert!(may_lack(None, asked, soon) && may_lack(None, asked, late));
-    assert!(may_lack(Some(&row(100)), asked, soon));
-    assert!(!may_lack(Some(&row(499_990)), asked, late));
-    assert!(!may_lack(Some(&row(500_000)), asked, soon));
+    assert!(may_lack_erasure(None, asked, soon) && may_lack_erasure(None, asked, late));
+    assert!(may_lack_erasure(Some(&row(100)), asked, soon));
+    assert!(!may_lack_erasure(Some(&row(499_990)), asked, late));
+    assert!(!may_lack_erasure(Some(&row(500_000)), asked, soon));
 }

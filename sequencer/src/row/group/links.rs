@@ -53,7 +53,7 @@ impl GroupSettings {
 
 impl ConversationRow {
     /// Consumes one use of a link.
-    pub(crate) fn use_link(&mut self, id: LinkId) {
+    pub(crate) fn consume_join_link_use(&mut self, id: LinkId) {
         let Some(settings) = &mut self.settings else { return };
         let settings = Arc::make_mut(settings);
         if let Ok(place) = settings.links.binary_search_by_key(&id, |link| link.id) {

@@ -203,16 +203,16 @@ impl Reactor {
 
     /// Whether `request` is the id of one of the user's recent reaction changes, and therefore a retry.
     pub(crate) fn is_recent_request(&self, request: ClientMsgId) -> bool {
-        self.recent.contains(&short_id(request))
+        self.recent.contains(&shorten_request_id(request))
     }
 
     pub(crate) fn remember_request(&mut self, request: ClientMsgId) {
-        self.recent = [short_id(request), self.recent[0], self.recent[1]];
+        self.recent = [shorten_request_id(request), self.recent[0], self.recent[1]];
     }
 }
 
 /// Shortens a request id to 64 bits, which is enough to tell a user's three recent requests apart.
-fn short_id(id: ClientMsgId) -> u64 {
+fn shorten_request_id(id: ClientMsgId) -> u64 {
     ((id.0 >> 64) ^ id.0) as u64
 }
 

@@ -74,7 +74,7 @@ impl News {
 
     /// Whether any user can trigger this notification as often as they like, by sending a request, withdrawing it and
     /// sending it again.
-    pub(crate) fn is_spammable(self) -> bool {
+    pub(crate) fn can_be_retriggered_by_any_user(self) -> bool {
         matches!(self, News::Asked | News::Withdrawn | News::InvitedToGroup | News::AskedToJoin)
     }
 }

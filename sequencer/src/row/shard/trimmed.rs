@@ -24,7 +24,7 @@ impl Trimmed {
         if self.day == now.0 / DAY_MS { self.on_day } else { 0 }
     }
 
-    pub(crate) fn count_trimmed(&mut self, now: TimeMs, messages: u64) {
+    pub(crate) fn add_to_trimmed_message_counts(&mut self, now: TimeMs, messages: u64) {
         *self = Trimmed {
             day: now.0 / DAY_MS,
             on_day: self.today(now) + messages,

@@ -197,7 +197,9 @@ fn read_result(fields: &mut Fields<'_>) -> Result<Result<Outcome, ProposalError>
         4 => Outcome::Group { seq: SeqId(fields.u64()?), added: read_users(fields)?, removed: read_users(fields)? },
         5 => Outcome::Effects { last: fields.u64()? },
         6 => Outcome::Refused(read_refusal(fields)?),
-        OUTCOME_REFUSED => return Ok(Err(read_by_code(fields, &PROPOSAL_ERRORS, "a known proposal error")?)),
+        OUTCOME_REFUSED => {
+            return Ok(Err(read_enum_by_index_byte(fields, &PROPOSAL_ERRORS, "a known proposal error")?));
+        }
         _ => return fields.expected("a known command outcome"),
     };
     Ok(Ok(outcome))
@@ -212,7 +214,7 @@ fn read_refusal(fields: &mut Fields<'_>) -> Result<Refusal, Malformed> {
     }
 }
 
-fn read_by_code<T: Copy>(fields: &mut Fields<'_>, all: &[T], what: &'static str) -> Result<T, Malformed> {
+fn read_enum_by_index_byte<T: Copy>(fields: &mut Fields<'_>, all: &[T], what: &'static str) -> Result<T, Malformed> {
     match all.get(usize::from(fields.u8()?)) {
         Some(found) => Ok(*found),
         None => fields.expected(what),

@@ -33,21 +33,21 @@ struct State {
 }
 
 /// A guard that counts one request as waiting, until the guard is dropped.
-pub(super) struct WaitingRequest(Arc<Mutex<State>>);
+pub(super) struct WaitingRequestGuard(Arc<Mutex<State>>);
 
 impl Backlog {
     /// Adds a request, or returns `None` if it must be refused. `applied` is the shard's applied index.
-    pub(super) fn admit(&self, applied: LogIndex, now: Instant) -> Option<WaitingRequest> {
+    pub(super) fn admit(&self, applied: LogIndex, now: Instant) -> Option<WaitingRequestGuard> {
         let mut state = self.0.lock();
         if state.is_stalled(applied, now) && state.waiting >= STALLED_REQUESTS_MAX {
             return None;
         }
         state.waiting += 1;
-        Some(WaitingRequest(self.0.clone()))
+        Some(WaitingRequestGuard(self.0.clone()))
     }
 }
 
-impl WaitingRequest {
+impl WaitingRequestGuard {
     /// Whether to stop waiting, and answer the request now with "outcome unknown".
     pub(super) fn should_give_up(&self, applied: LogIndex, now: Instant) -> bool {
         let mut state = self.0.lock();
@@ -55,7 +55,7 @@ impl WaitingRequest {
     }
 }
 
-impl Drop for WaitingRequest {
+impl Drop for WaitingRequestGuard {
     fn drop(&mut self) {
         let mut state = self.0.lock();
         state.waiting -= 1;

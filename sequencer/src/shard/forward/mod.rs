@@ -3,7 +3,7 @@
 //! ```text
 //!   leads here, pipelined ------------------------------> proposer
 //!   anything else --> queue --> task --+-- leads here --> proposer
-//!                                      +-- elsewhere ---> transport ... [`LeaderEndpoint::accept_forwarded`] --> proposer there
+//!                                      +-- elsewhere ---> transport ... [`LeaderEndpoint::accept_forwarded_request`] --> proposer there
 //! ```
 //!
 //! Invariants:
@@ -40,7 +40,7 @@ use crate::rpc::ProposalHandler;
 use crate::rpc::codec::{Forwarded, ForwardedAnswer};
 use crate::runtime::{self, Instant};
 use crate::shard::core::ShardCore;
-use crate::shard::forward::backlog::{Backlog, STALL_TIME, WaitingRequest};
+use crate::shard::forward::backlog::{Backlog, STALL_TIME, WaitingRequestGuard};
 use crate::shard::forward::leader_hint::{LeaderHint, PresumedLeader};
 use crate::shard::forward::unanswered::UnansweredProposals;
 use crate::shard::leadership::CONTACT_TIMEOUT;
@@ -132,8 +132,8 @@ struct PendingForward {
 enum AcceptedRequest {
     Closed,
     /// A proposal that was already handed to the proposer. The first field is its number of commands.
-    Proposal(usize, oneshot::Receiver<ProposalResult>, WaitingRequest),
-    Read(WaitingRequest),
+    Proposal(usize, oneshot::Receiver<ProposalResult>, WaitingRequestGuard),
+    Read(WaitingRequestGuard),
     /// A request that expects this many results, refused because too many are waiting for a stalled shard.
     Refused(usize),
 }
@@ -156,7 +156,7 @@ impl ProposalHandler for LeaderEndpoint {
     }
 
     fn accept(self: Arc<Self>, request: &Bytes) -> Result<futures::future::BoxFuture<'static, Bytes>, Malformed> {
-        Ok(Box::pin(self.accept_forwarded(request)?))
+        Ok(Box::pin(self.accept_forwarded_request(request)?))
     }
 }
 
@@ -178,7 +178,7 @@ impl LeaderEndpoint {
     }
 
     /// Accepts a request forwarded by another node. A proposal is queued at the proposer by the time this returns.
-    pub(crate) fn accept_forwarded(
+    pub(crate) fn accept_forwarded_request(
         self: &Arc<Self>,
         bytes: &Bytes,
     ) -> Result<impl Future<Output = Bytes> + Send + use<>, Malformed> {
@@ -205,13 +205,13 @@ impl LeaderEndpoint {
         match taken {
             AcceptedRequest::Closed => LeaderResponse { results: Vec::new(), applied: LogIndex(0) },
             AcceptedRequest::Proposal(commands, answered, waiting) => {
-                match self.unless_stalled(waiting, wait_for_results(answered, commands)).await {
+                match self.wait_for_outcome_unless_stalled(waiting, wait_for_results(answered, commands)).await {
                     Some(results) => LeaderResponse { results, applied: self.core.applied() },
                     None => LeaderResponse::not_leader_response(commands),
                 }
             }
             AcceptedRequest::Read(waiting) => {
-                match self.unless_stalled(waiting, self.group.read_index()).await.flatten() {
+                match self.wait_for_outcome_unless_stalled(waiting, self.group.read_index()).await.flatten() {
                     Some(applied) => LeaderResponse { results: vec![Ok(Outcome::Done)], applied },
                     None => LeaderResponse::not_leader_response(1),
                 }
@@ -222,7 +222,11 @@ impl LeaderEndpoint {
 
     /// Waits for the outcome of a forwarded request. Returns `None` if the shard is stalled and too many requests are
     /// already waiting for it.
-    async fn unless_stalled<T>(&self, waiting: WaitingRequest, outcome: impl Future<Output = T>) -> Option<T> {
+    async fn wait_for_outcome_unless_stalled<T>(
+        &self,
+        waiting: WaitingRequestGuard,
+        outcome: impl Future<Output = T>,
+    ) -> Option<T> {
         let mut outcome = std::pin::pin!(outcome);
         loop {
             let done = runtime::within(STALL_TIME, &mut outcome).await;
@@ -235,7 +239,8 @@ impl LeaderEndpoint {
     /// Waits for another node's response to a proposal with `commands` commands. If that node is not the leader, its
     /// response names the leader, and the next proposal is sent there.
     async fn remote_response(&self, from: PresumedLeader, answer: RpcFuture<Bytes>, commands: usize) -> LeaderResponse {
-        let answer = self.wait_while_leader(from, answer).await.and_then(|bytes| decode_response(&bytes, commands));
+        let answer =
+            self.await_response_unless_deposed(from, answer).await.and_then(|bytes| decode_response(&bytes, commands));
         let leader = answer.as_ref().and_then(|answer| answer.leader);
         self.elsewhere.record_redirect(from, leader.filter(|leader| *leader != self.group.node()));
         match answer {
@@ -246,7 +251,7 @@ impl LeaderEndpoint {
 
     /// Waits for a node's response, but gives up once that node can no longer be the leader. A deposed leader may be
     /// cut off by a partition, and waiting for its connection to break would take seconds.
-    async fn wait_while_leader(&self, from: PresumedLeader, mut answer: RpcFuture<Bytes>) -> Option<Bytes> {
+    async fn await_response_unless_deposed(&self, from: PresumedLeader, mut answer: RpcFuture<Bytes>) -> Option<Bytes> {
         let since = Instant::runtime_now();
         loop {
             match runtime::within(LEADER_CHECK_INTERVAL, &mut answer).await {
@@ -301,7 +306,7 @@ impl Forwarder {
 
     /// Submits a proposal, or refuses it at once.
     pub(crate) fn propose(&self, proposal: Proposal) {
-        if !proposal.pipeline.is_empty() && self.leader.group.leading_term().is_some() {
+        if !proposal.pipeline.is_empty() && self.leader.group.current_term_if_leader().is_some() {
             return self.leader.proposer.propose(self.unanswered.track_proposal(proposal, Instant::runtime_now()));
         }
         let Proposal { commands, pipeline, reply } = proposal;
@@ -346,14 +351,14 @@ impl Forwarder {
             !std::mem::replace(&mut reads.is_asking, true)
         };
         if asks {
-            runtime::spawn(self.clone().serve_reads());
+            runtime::spawn(self.clone().resolve_pending_read_barriers());
         }
         // This read may have to wait for the read index request already in flight, and then for the next request. One
         // timeout covers both, because two separate timeouts would add up to longer than a client waits.
         runtime::within(LEADER_WAIT_TIMEOUT, answered).await == Some(Ok(true))
     }
 
-    async fn serve_reads(self: Arc<Self>) {
+    async fn resolve_pending_read_barriers(self: Arc<Self>) {
         loop {
             let round = {
                 let mut reads = self.reads.lock();
@@ -375,7 +380,7 @@ impl Forwarder {
     async fn wait_for_read_index(&self) -> bool {
         let since = Instant::runtime_now();
         loop {
-            let index = match self.leader.group.leading_term() {
+            let index = match self.leader.group.current_term_if_leader() {
                 Some(_) => runtime::within(RESPONSE_TIMEOUT, self.leader.group.read_index()).await.flatten(),
                 None => self.request_read_index().await,
             };
@@ -404,7 +409,7 @@ impl Forwarder {
     pub(crate) async fn run(self: Arc<Self>) {
         tokio::select! {
             biased;
-            () = self.forward_all() => {}
+            () = self.run_proposal_forwarding_loop() => {}
             () = self.refuse_proposals_without_quorum_loop() => {}
         }
     }
@@ -421,12 +426,12 @@ impl Forwarder {
         }
     }
 
-    async fn forward_all(self: &Arc<Self>) {
+    async fn run_proposal_forwarding_loop(self: &Arc<Self>) {
         let mut under_way = FuturesUnordered::new();
         loop {
             let (waiting, closed) = self.queue.lock().take_all();
             for waiting in waiting {
-                under_way.push(self.forward_one(waiting));
+                under_way.push(self.start_forwarding_proposal(waiting));
             }
             if closed {
                 let _ = runtime::within(CLOSE_GRACE_PERIOD, under_way.collect::<()>()).await;
@@ -444,7 +449,7 @@ impl Forwarder {
 
     /// Starts forwarding a proposal. A pipelined proposal (one of a connection's ordered sends) is sent before this
     /// returns, to preserve the order. The returned future waits for the outcome.
-    fn forward_one(self: &Arc<Self>, mut waiting: PendingForward) -> BoxFuture<'static, ()> {
+    fn start_forwarding_proposal(self: &Arc<Self>, mut waiting: PendingForward) -> BoxFuture<'static, ()> {
         let forward = self.clone();
         if waiting.pipeline.is_empty() {
             return async move { forward.forward_until_answered(waiting).await }.boxed();
@@ -489,7 +494,7 @@ impl Forwarder {
     /// Sends commands to the local proposer or to the remote leader.
     fn submit(&self, commands: Vec<Command>, pipeline: Vec<PipelineSlot>) -> BoxFuture<'static, LeaderResponse> {
         let count = commands.len();
-        if self.leader.group.leading_term().is_some() {
+        if self.leader.group.current_term_if_leader().is_some() {
             let answered = wait_for_results(self.leader.submit(commands, pipeline), count);
             return async move {
                 // A leader that has lost its followers never learns the outcome, so this needs a timeout.

@@ -97,7 +97,7 @@ async fn connect_and_open(
     peering.tls.as_ref().map_or(Ok(()), |tls| tls.check_own(peering.node))?;
     let (cluster, founders) = (peering.cluster, peering.nodes.iter().map(|founder| founder.node).collect());
     let stored = peers.unwrap_or_else(|| PeerList::new(0, peering.nodes.clone(), Vec::new()));
-    let replica = own_replica(&journal, peering.node, joined, &stored);
+    let replica = local_replica_id(&journal, peering.node, joined, &stored);
     let peers = PeerDirectory::new(stored, store_peers);
     let us = Arc::new(ClusterIdentity::for_member(peering, level.clone(), peers.clone(), new_address.clone()));
     startup.set_peers(&us.nodes(), options.node);
@@ -111,12 +111,13 @@ async fn connect_and_open(
     // to respond before it has replicas.
     let answering = RpcServer::start(listener, us.clone(), replicas, questions.clone(), places, clock.clone());
     tonic.check_accepted_by_peers().await?;
-    tonic.follow_peers();
+    tonic.start_peer_status_exchange();
     let identity = MemberIdentity { cluster, replica: replica?, level, peers, new_address, common };
     let opener = ShardOpener::begin(options, None, others, journal, clock)?.reporting_to(&startup);
     let membership = Membership::new(identity, &opener);
     let admits = Arc::downgrade(&membership);
-    questions.set_join_handler(Box::new(move |call| Box::pin(Membership::admit_while_running(admits.clone(), call))));
+    questions
+        .set_join_handler(Box::new(move |call| Box::pin(Membership::admit_node_unless_stopped(admits.clone(), call))));
     let sequencer = Arc::new(open_replicas(opener, membership).await?);
     {
         let mut running = sequencer.running.lock();
@@ -127,7 +128,7 @@ async fn connect_and_open(
 }
 
 /// The id of this node's replicas. `stored` is the peer list that the node had before it started.
-pub(crate) fn own_replica(
+pub(crate) fn local_replica_id(
     journal: &Journal,
     node: NodeId,
     joined: Option<u32>,

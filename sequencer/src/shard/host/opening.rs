@@ -290,15 +290,15 @@ impl ShardOpener {
             let mut recovery = pin!(group.wait_until_recovered());
             while runtime::within(RECOVERY_CHECK_INTERVAL, &mut recovery).await.transpose()?.is_none() {
                 let (done, behind): (VecDeque<_>, _) = waiting.into_iter().partition(|one| one.group.is_recovered());
-                done.into_iter().for_each(|one| self.add_recovered(one, recovered));
+                done.into_iter().for_each(|one| self.start_and_add_recovered_shard(one, recovered));
                 waiting = behind;
             }
-            self.add_recovered(next, recovered);
+            self.start_and_add_recovered_shard(next, recovered);
         }
         Ok(())
     }
 
-    fn add_recovered(&self, started: StartedShard, recovered: &mut RecoveredShards) {
+    fn start_and_add_recovered_shard(&self, started: StartedShard, recovered: &mut RecoveredShards) {
         self.startup.mark_recovered(started.core.shard());
         let shard = self.start_proposer(started, &mut recovered.running);
         self.spawn_segment_writers(&shard, &mut recovered.running);

@@ -20,7 +20,7 @@ pub(in crate::shard) struct PeerConnections {
 impl Sequencer {
     /// All nodes of the cluster, including this one. Empty on a standalone node.
     pub fn nodes(&self) -> Vec<ClusterNode> {
-        self.cluster_nodes().map_or_else(Vec::new, |nodes| nodes.us.nodes())
+        self.running_peer_connections().map_or_else(Vec::new, |nodes| nodes.us.nodes())
     }
 
     /// Whether the peer has responded to this node in the last few seconds.
@@ -33,13 +33,13 @@ impl Sequencer {
 
     /// Sends an opaque request to the higher layers of another node. On failure, returns a human-readable reason.
     pub async fn ask_node(&self, node: NodeId, question: Bytes) -> std::result::Result<Bytes, String> {
-        let nodes = self.cluster_nodes().ok_or("this node is not part of a cluster")?;
+        let nodes = self.running_peer_connections().ok_or("this node is not part of a cluster")?;
         nodes.tonic.send_request(node, question).await.map_err(|status| status.message().to_string())
     }
 
     /// Installs the handler for other nodes' `ask_node` requests.
     pub fn answer_nodes(&self, answers: Box<Answers>) {
-        if let Some(nodes) = self.cluster_nodes() {
+        if let Some(nodes) = self.running_peer_connections() {
             nodes.questions.set_handler(answers);
         }
     }
@@ -64,7 +64,7 @@ impl Sequencer {
         self.shards()[0].read(|state, _| state.facts().clone())
     }
 
-    fn cluster_nodes(&self) -> Option<Arc<PeerConnections>> {
+    fn running_peer_connections(&self) -> Option<Arc<PeerConnections>> {
         self.running.lock().nodes.clone()
     }
 }

@@ -30,8 +30,13 @@ const REPLAY_BATCH_BYTES: usize = 4 << 20;
 /// Opens the intact part of every shard.
 pub(crate) async fn open(options: SequencerOptions, journal: Journal, damage: JournalDamage) -> Result<Sequencer> {
     let cache = Arc::new(BlockCache::new(options.block_cache_bytes));
-    let opening =
-        RecoveryOpening { options, disk: logstore::io::scratch(journal.disk().clone()), journal, damage, cache };
+    let opening = RecoveryModeShardOpener {
+        options,
+        disk: logstore::io::scratch(journal.disk().clone()),
+        journal,
+        damage,
+        cache,
+    };
     let mut shards = Vec::new();
     for id in opening.stored_shard_ids()? {
         shards.push(opening.open_shard(id).await?);
@@ -49,7 +54,7 @@ pub(crate) async fn open(options: SequencerOptions, journal: Journal, damage: Jo
     Ok(Sequencer::in_recovery_mode(shards, table, plan.history(), found))
 }
 
-struct RecoveryOpening {
+struct RecoveryModeShardOpener {
     options: SequencerOptions,
     journal: Journal,
     damage: JournalDamage,
@@ -58,7 +63,7 @@ struct RecoveryOpening {
     cache: Arc<BlockCache>,
 }
 
-impl RecoveryOpening {
+impl RecoveryModeShardOpener {
     /// Every data shard that has data in the journal or in segments.
     fn stored_shard_ids(&self) -> Result<BTreeSet<ShardId>> {
         let unreadable = |source| logstore::Error::Io { operation: "list", path: SEGMENTS_DIR.to_owned(), source };

@@ -57,7 +57,7 @@ impl Startup {
     pub fn waiting_for(&self) -> Option<String> {
         let progress = self.0.lock();
         let causes =
-            progress.stages.iter().filter_map(|(shard, stage)| Some((*shard, stage.wait_cause(&progress.peers)?)));
+            progress.stages.iter().filter_map(|(shard, stage)| Some((*shard, stage.not_ready_cause(&progress.peers)?)));
         describe_wait(causes, &progress.peers, progress.clock.as_deref()?)
     }
 
@@ -85,21 +85,21 @@ impl Sequencer {
         let out_of_touch = self.shards.iter().filter(|shard| !shard.is_damaged() && !shard.is_current());
         let this = self.shards.first()?.group.as_ref()?.node();
         let peers: Vec<_> = self.nodes().into_iter().filter(|peer| peer.node != this).collect();
-        let cause = |group| unknown_voters(group, &peers).unwrap_or(ShardNotReadyCause::NoMajority);
+        let cause = |group| not_ready_cause_if_voters_unknown(group, &peers).unwrap_or(ShardNotReadyCause::NoMajority);
         let causes = out_of_touch.filter_map(|shard| Some((shard.id(), cause(shard.group.as_ref()?))));
         describe_wait(causes, &peers, &self.clock)
     }
 }
 
 impl StartupStage {
-    fn wait_cause(&self, peers: &[ClusterNode]) -> Option<ShardNotReadyCause> {
+    fn not_ready_cause(&self, peers: &[ClusterNode]) -> Option<ShardNotReadyCause> {
         let group = match self {
             StartupStage::AskingPeers => return Some(ShardNotReadyCause::NoMajority),
             StartupStage::Loading => return Some(ShardNotReadyCause::Loading),
             StartupStage::Recovering(group) if group.is_recovered() => return None,
             StartupStage::Recovering(group) => group,
         };
-        unknown_voters(group, peers).or(Some(if group.leader().is_none() {
+        not_ready_cause_if_voters_unknown(group, peers).or(Some(if group.leader().is_none() {
             ShardNotReadyCause::NoLeader
         } else {
             ShardNotReadyCause::Behind
@@ -109,7 +109,7 @@ impl StartupStage {
 
 /// Returns a reason why the shard is not ready if this node is standalone but the Raft group has other voters. The node
 /// cannot reach those voters, because it has no addresses for them.
-fn unknown_voters(group: &Group, peers: &[ClusterNode]) -> Option<ShardNotReadyCause> {
+fn not_ready_cause_if_voters_unknown(group: &Group, peers: &[ClusterNode]) -> Option<ShardNotReadyCause> {
     let others: Vec<_> = group.voters().into_iter().filter(|voter| *voter != group.node()).collect();
     (peers.is_empty() && !others.is_empty()).then_some(ShardNotReadyCause::UnknownVoters(others))
 }

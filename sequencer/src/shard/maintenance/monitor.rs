@@ -33,19 +33,19 @@ impl Maintenance {
     /// disk that is idle.
     pub(crate) fn start(self: &Arc<Self>, probed: Weak<Shard>, replicas: Replicas) {
         super::repair::register_counters();
-        let monitor = Monitor { syncs: SyncTimes::default(), probed, replicas };
+        let monitor = DiskHealthMonitor { syncs: SyncTimes::default(), probed, replicas };
         runtime::spawn(monitor.run(Arc::downgrade(self)));
         self.writers.lock().push(runtime::spawn(super::scrub::run(Arc::downgrade(self))));
     }
 }
 
-struct Monitor {
+struct DiskHealthMonitor {
     syncs: SyncTimes,
     probed: Weak<Shard>,
     replicas: Replicas,
 }
 
-impl Monitor {
+impl DiskHealthMonitor {
     async fn run(mut self, maintenance: Weak<Maintenance>) {
         loop {
             runtime::sleep(runtime::time_until_next_tick(CHECK_INTERVAL)).await;
@@ -59,9 +59,9 @@ impl Monitor {
         let before = *maintenance.disk.lock();
         let has_sample = self.syncs.record(maintenance.journal.sync_totals(), CHECK_INTERVAL);
         if before.is_slow && !has_sample {
-            self.cause_sync();
+            self.trigger_journal_sync_with_noop();
         }
-        let (is_full, limit) = (is_disk_full(maintenance), self.syncs.peer_limit(before.is_slow));
+        let (is_full, limit) = (is_disk_full(maintenance), self.syncs.peer_sync_time_threshold(before.is_slow));
         let peers = if is_full || limit.is_some() { peer_reports(maintenance).await } else { Vec::new() };
         let peer_times: Vec<Duration> = peers.iter().filter_map(|peer| peer.sync_time).collect();
         let is_slow = match limit {
@@ -72,11 +72,11 @@ impl Monitor {
         *maintenance.disk.lock() = now;
         self.replicas.avoid_leadership("the disk is slow", is_slow);
         self.replicas.avoid_leadership("the disk is full", is_full && peers.iter().any(|peer| !peer.is_disk_full));
-        log_changes(maintenance.node.0, before, now);
+        log_disk_health_changes(maintenance.node.0, before, now);
     }
 
     /// Commits a no-op command in the background, to make every node sync its journal.
-    fn cause_sync(&self) {
+    fn trigger_journal_sync_with_noop(&self) {
         if let Some(shard) = self.probed.upgrade() {
             runtime::spawn(async move { drop(shard.execute(Command::Probe).await) });
         }
@@ -95,7 +95,7 @@ async fn peer_reports(maintenance: &Maintenance) -> Vec<NodeHealth> {
     reports.await.into_iter().flatten().flatten().collect()
 }
 
-fn log_changes(node: u64, before: DiskHealth, now: DiskHealth) {
+fn log_disk_health_changes(node: u64, before: DiskHealth, now: DiskHealth) {
     let sync_time = now.sync_time.unwrap_or_default();
     match (before.is_slow, now.is_slow) {
         (false, true) => {

@@ -96,7 +96,7 @@ impl Scrubber {
         Ok(())
     }
 
-    fn count_file(&self, is_corrupt: bool) {
+    fn record_scrubbed_file(&self, is_corrupt: bool) {
         let mut progress = self.progress.lock();
         progress.files += 1;
         progress.findings += u32::from(is_corrupt);
@@ -142,7 +142,7 @@ impl Scrub<'_> {
         if self.should_stop(core) {
             return;
         }
-        self.node.scrubber.count_file(is_manifest_corrupt(core, &self.node.journal));
+        self.node.scrubber.record_scrubbed_file(is_manifest_corrupt(core, &self.node.journal));
         let set = core.read().1.sealed().clone();
         let segments: Vec<_> = set.segments().iter().map(|one| (one.info().clone(), Arc::downgrade(one))).collect();
         drop(set);
@@ -163,11 +163,11 @@ impl Scrub<'_> {
         });
         match (verified, segment.upgrade()) {
             (Err(logstore::Error::Cancelled), _) | (_, None) => {}
-            (Ok(()), Some(_)) => self.node.scrubber.count_file(false),
+            (Ok(()), Some(_)) => self.node.scrubber.record_scrubbed_file(false),
             (Err(error), Some(segment)) => {
                 segment.quarantine().begin(&error.to_string());
                 core.repairs().wake();
-                self.node.scrubber.count_file(true);
+                self.node.scrubber.record_scrubbed_file(true);
             }
         }
     }
@@ -183,12 +183,12 @@ impl Scrub<'_> {
                 Err(error) => {
                     core.rows().discard_unreadable_store(&store, &error);
                     core.sealing().segments_published_notifier().notify_waiters();
-                    return self.node.scrubber.count_file(true);
+                    return self.node.scrubber.record_scrubbed_file(true);
                 }
             };
             drop(store);
             self.limiter.spend(rows.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum());
-            let Some((last, _)) = rows.pop() else { return self.node.scrubber.count_file(false) };
+            let Some((last, _)) = rows.pop() else { return self.node.scrubber.record_scrubbed_file(false) };
             after = Some(last);
         }
     }

@@ -58,7 +58,7 @@ impl SyncTimes {
 
     /// The threshold for the peers' sync times. If most peers are slower than this, this node's disk does not count as
     /// slow. `None` if this disk is fast enough whatever the peers report. `is_slow` is the previous verdict.
-    pub(super) fn peer_limit(&self, is_slow: bool) -> Option<Duration> {
+    pub(super) fn peer_sync_time_threshold(&self, is_slow: bool) -> Option<Duration> {
         let (own, (threshold, factor)) = match is_slow {
             true => (self.median()?, STAYS_SLOW),
             false if self.samples.len() == WINDOW_SAMPLES => (*self.samples.iter().min()?, BECOMES_SLOW),
@@ -92,7 +92,7 @@ mod tests {
 
     fn is_slow(was_slow: bool, own_ms: &[u64], peers_ms: &[u64]) -> bool {
         let peers: Vec<Duration> = peers_ms.iter().map(|ms| Duration::from_millis(*ms)).collect();
-        after_syncs(own_ms).peer_limit(was_slow).is_some_and(|limit| are_most_within(&peers, limit))
+        after_syncs(own_ms).peer_sync_time_threshold(was_slow).is_some_and(|limit| are_most_within(&peers, limit))
     }
 
     #[test]

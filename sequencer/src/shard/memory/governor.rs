@@ -117,7 +117,7 @@ impl MemoryGovernor {
                 return;
             }
             self.enforce_budget(Instant::runtime_now());
-            let interval = self.policy.measure_interval();
+            let interval = self.policy.time_until_next_measurement();
             let (proposals, shards) = (&mut self.proposals, &mut self.shards);
             let answers = async {
                 while let Some(at) = proposals.next().await {
@@ -140,11 +140,11 @@ impl MemoryGovernor {
         self.expire_dedup_windows(now, decision.pressure);
         usage.pressure = decision.pressure;
         *self.usage.lock() = usage;
-        report_usage(&usage, &self.journal);
-        self.log_refusals(&usage, resident, now);
+        export_memory_usage_metrics(&usage, &self.journal);
+        self.log_memory_pressure_refusals(&usage, resident, now);
     }
 
-    fn log_refusals(&mut self, usage: &MemoryUsage, resident: Option<u64>, now: Instant) {
+    fn log_memory_pressure_refusals(&mut self, usage: &MemoryUsage, resident: Option<u64>, now: Instant) {
         if usage.pressure != Pressure::Refusing {
             if self.refused_at.take_if(|at| now - *at >= REFUSALS_END_AFTER).is_some() {
                 tracing::info!("memory use is back within the budget: new messages are accepted again");
@@ -282,7 +282,7 @@ impl GovernedShard {
     }
 }
 
-fn report_usage(usage: &MemoryUsage, journal: &Journal) {
+fn export_memory_usage_metrics(usage: &MemoryUsage, journal: &Journal) {
     for (part, bytes) in usage.parts() {
         metrics::gauge!("skein_memory_used_bytes", "part" => part).set(bytes as f64);
     }

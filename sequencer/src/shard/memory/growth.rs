@@ -17,12 +17,12 @@ const RESIDENT_GROWTH_PERIODS: u64 = 2;
 
 /// The recent growth of the dedup window and of the process's resident size.
 #[derive(Default)]
-pub(super) struct Growth {
-    dedup: Increase,
-    resident: Increase,
+pub(super) struct RecentMemoryGrowth {
+    dedup: RecentSizeIncrease,
+    resident: RecentSizeIncrease,
 }
 
-impl Growth {
+impl RecentMemoryGrowth {
     /// Records a measurement that was taken `elapsed` after the previous one.
     pub(super) fn observe(&mut self, dedup_bytes: u64, resident_bytes: u64, elapsed: Duration) {
         self.dedup.observe(dedup_bytes, elapsed);
@@ -37,12 +37,12 @@ impl Growth {
 
 /// How much a size has grown in about the last [`AVERAGING_PERIOD`].
 #[derive(Default)]
-struct Increase {
+struct RecentSizeIncrease {
     last: Option<u64>,
     recent: u64,
 }
 
-impl Increase {
+impl RecentSizeIncrease {
     fn observe(&mut self, bytes: u64, elapsed: Duration) {
         let before = self.last.replace(bytes).unwrap_or(bytes);
         let remembered = (-elapsed.div_duration_f64(AVERAGING_PERIOD)).exp();
@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn the_prediction_follows_the_growth_rate_and_fades_when_growth_stops() {
-        let (mut growth, step) = (Growth::default(), Duration::from_millis(50));
+        let (mut growth, step) = (RecentMemoryGrowth::default(), Duration::from_millis(50));
         growth.observe(100 * MIB, 300 * MIB, step);
         assert_eq!(growth.expected_bytes(), 0, "one measurement shows no growth");
         (1..=100).for_each(|steps| growth.observe((100 + steps) * MIB, 300 * MIB, step));

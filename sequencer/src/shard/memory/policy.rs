@@ -8,7 +8,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use super::growth::Growth;
+use super::growth::RecentMemoryGrowth;
 use super::{CacheLimit, MemoryBudget, MemoryUsage, Pressure};
 
 /// Time between measurements of memory use.
@@ -61,13 +61,13 @@ pub(super) struct MemoryPolicy {
     budget: MemoryBudget,
     /// Bytes taken from the caches' memory budget because the process's resident memory exceeded its limit.
     withheld: u64,
-    growth: Growth,
+    growth: RecentMemoryGrowth,
     refusing: bool,
 }
 
 impl MemoryPolicy {
     pub(super) fn new(budget: MemoryBudget) -> MemoryPolicy {
-        MemoryPolicy { budget, withheld: 0, growth: Growth::default(), refusing: false }
+        MemoryPolicy { budget, withheld: 0, growth: RecentMemoryGrowth::default(), refusing: false }
     }
 
     pub(super) fn budget(&self) -> &MemoryBudget {
@@ -83,12 +83,12 @@ impl MemoryPolicy {
     }
 
     /// The time until the next measurement.
-    pub(super) fn measure_interval(&self) -> Duration {
-        if self.is_burst() { BURST_MEASURE_INTERVAL } else { MEASURE_INTERVAL }
+    pub(super) fn time_until_next_measurement(&self) -> Duration {
+        if self.is_memory_growing_fast() { BURST_MEASURE_INTERVAL } else { MEASURE_INTERVAL }
     }
 
     /// Whether memory use grows fast in relation to the budget.
-    fn is_burst(&self) -> bool {
+    fn is_memory_growing_fast(&self) -> bool {
         self.growth.expected_bytes() > self.budget.shared_bytes / 4
     }
 
@@ -150,7 +150,7 @@ impl MemoryPolicy {
         let MemoryBudget { resident_bytes_max, shared_bytes, .. } = self.budget;
         self.withheld = match resident.checked_sub(resident_bytes_max) {
             Some(excess) => (self.withheld + excess / 4).min(shared_bytes),
-            None if self.is_burst() => self.withheld,
+            None if self.is_memory_growing_fast() => self.withheld,
             None => self.withheld.saturating_sub((resident_bytes_max - resident) / 32),
         };
     }
@@ -334,7 +334,7 @@ mod tests {
         let mut after = |dedup_mib, seconds| {
             let usage = dedup_usage(dedup_mib * MIB);
             policy.observe_growth(&usage, None, Duration::from_secs(seconds));
-            (cache_bytes(&policy.decide(&usage, None, &[leader_load(0)])) / MIB, policy.measure_interval())
+            (cache_bytes(&policy.decide(&usage, None, &[leader_load(0)])) / MIB, policy.time_until_next_measurement())
         };
         assert_eq!(after(0, 1), (320, MEASURE_INTERVAL));
         assert_eq!(after(16, 1), (40, BURST_MEASURE_INTERVAL));

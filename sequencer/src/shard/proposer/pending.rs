@@ -128,7 +128,7 @@ impl PendingProposal {
     }
 
     /// The commands and bytes that this proposal counts towards the queue limits.
-    pub(super) fn queue_charge(&self) -> QueueQuotaUsage {
+    pub(super) fn queue_quota_usage(&self) -> QueueQuotaUsage {
         self.counted
     }
 

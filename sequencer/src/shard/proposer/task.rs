@@ -191,12 +191,15 @@ impl ProposerTask {
 
     /// Builds one log entry from the pending commands. Returns `None` if no command is to be written to the log now.
     fn build_entry(&mut self) -> Option<(EntryInProgress, u64)> {
-        let Some(term) = self.group.leading_term() else {
+        let Some(term) = self.group.current_term_if_leader() else {
             self.refuse_all(ProposalError::NotLeading);
             return None;
         };
-        let room =
-            self.pending.front().map_or(0, |work| work.queue_charge().bytes).max(self.proposer.limits.entry_bytes_max);
+        let room = self
+            .pending
+            .front()
+            .map_or(0, |work| work.queue_quota_usage().bytes)
+            .max(self.proposer.limits.entry_bytes_max);
         if let Err(refused) = self.journal.check_room(room) {
             self.refuse_all(to_proposal_error(&refused));
             return None;
@@ -277,7 +280,7 @@ impl ProposerTask {
                 }
             }
         }
-        self.proposer.release_queue_capacity(work.queue_charge());
+        self.proposer.release_queue_capacity(work.queue_quota_usage());
         entry.tickets.extend(work.finish());
         None
     }
@@ -418,7 +421,7 @@ impl ProposerTask {
     /// because the leader lease has expired, then renew the lease and accept the next entry in the same term. That
     /// would reorder a connection's messages, so any refusal must be known before the next message is submitted.
     async fn wait_until_appended(&mut self, term: u64) {
-        while !self.group.is_only_voter() && self.group.leading_term() == Some(term) {
+        while !self.group.is_only_voter() && self.group.current_term_if_leader() == Some(term) {
             let SubmittedEntries { entries, refused, .. } = &self.handed_over;
             if self.core.entries_appended_in_term(Term(term)) + refused.load(Ordering::Acquire) >= *entries {
                 return;
@@ -438,7 +441,7 @@ impl ProposerTask {
         self.changes.clear();
         let held = self.held.drain().flat_map(|(_, works)| works).collect::<Vec<_>>();
         for work in self.pending.drain(..).chain(held) {
-            self.proposer.release_queue_capacity(work.queue_charge());
+            self.proposer.release_queue_capacity(work.queue_quota_usage());
             work.refuse(why);
         }
     }
@@ -486,7 +489,7 @@ impl EntryInProgress {
     /// Whether the proposal `work` should be added to this entry. A proposal that would fit whole in the next entry is
     /// not split to fill this one.
     fn should_include_proposal(&self, work: &PendingProposal) -> bool {
-        self.is_empty() || self.builder.len() + work.queue_charge().bytes <= self.bytes_max
+        self.is_empty() || self.builder.len() + work.queue_quota_usage().bytes <= self.bytes_max
     }
 
     /// Whether the command fits in this log entry. A command larger than the entry size limit gets an entry to itself.

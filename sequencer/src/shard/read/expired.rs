@@ -28,7 +28,7 @@ pub(in crate::shard) async fn hide_changes_to_expired_messages(
 ) -> Result<Vec<Record>> {
     let mut known = HashMap::<MessagePosition, bool>::new();
     for record in &mut records {
-        let Some(message) = targeted_message(record) else { continue };
+        let Some(message) = disappearing_message_changed_by(record) else { continue };
         let is_gone = match known.get(&message) {
             Some(is_gone) => *is_gone,
             None => is_message_removed(core, journal, message, now).await?,
@@ -43,7 +43,7 @@ pub(in crate::shard) async fn hide_changes_to_expired_messages(
 }
 
 /// The message that an edit or reaction record targets, if that is a disappearing message.
-fn targeted_message(record: &Record) -> Option<MessagePosition> {
+fn disappearing_message_changed_by(record: &Record) -> Option<MessagePosition> {
     if record.head.expires == TimeMs(0) || record.head.body == BodyPlace::Removed {
         return None;
     }

@@ -71,7 +71,7 @@ impl Shard {
             let upto = last.min(SeqId(first.0.next_multiple_of(PAGE_RECORDS)));
             let removed_at = erased_at.max(last_recall_index(upkeep.as_deref(), first, upto));
             let tally = self.page_sender_counts(PageKey { conversation, first, removed_at }, upto, now).await?;
-            count += tally.removed + tally.sent_by(reader);
+            count += tally.removed + tally.count_sent_by_user(reader);
             first = upto.next();
         }
         Ok(count)
@@ -146,7 +146,7 @@ impl SenderCounts {
         SenderCounts { sent: sent.into_iter().collect(), ..tally }
     }
 
-    fn sent_by(&self, user: UserId) -> u64 {
+    fn count_sent_by_user(&self, user: UserId) -> u64 {
         self.sent.binary_search_by_key(&user, |(sender, _)| *sender).map_or(0, |at| self.sent[at].1)
     }
 }

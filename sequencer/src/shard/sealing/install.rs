@@ -32,7 +32,7 @@ pub(crate) struct CompactionPause(Arc<ShardCore>);
 impl CompactionPause {
     /// Waits until no segment is being written or merged, and returns a guard that keeps compaction paused.
     pub(crate) async fn begin(core: &Arc<ShardCore>) -> CompactionPause {
-        core.sealing().set_pause_requested(true);
+        core.sealing().adjust_pause_request_count(true);
         let begun = CompactionPause(core.clone());
         let core = core.clone();
         // Ignore the error, which occurs only if the runtime is stopping.
@@ -43,7 +43,7 @@ impl CompactionPause {
 
 impl Drop for CompactionPause {
     fn drop(&mut self) {
-        self.0.sealing().set_pause_requested(false);
+        self.0.sealing().adjust_pause_request_count(false);
     }
 }
 

@@ -349,7 +349,7 @@ impl Sealing {
 
     /// Increments (if `does` is true) or decrements the number of tasks that are waiting for segment writes and
     /// compactions to stop.
-    fn set_pause_requested(&self, does: bool) {
+    fn adjust_pause_request_count(&self, does: bool) {
         if does {
             self.awaited.fetch_add(1, Ordering::AcqRel)
         } else {

@@ -42,7 +42,7 @@ pub(crate) fn salvage_shard(disk: &Arc<dyn Disk>, shard: ShardId, cache: &Arc<Bl
     let (sealed, found) = SegmentSet::open_around_damage(disk, shard, cache);
     let has_manifest = sealed.manifest().checkpoint().is_some() || found.is_empty();
     let mut damage: Vec<String> = found.iter().map(ToString::to_string).collect();
-    match latest_state(disk, shard, &sealed) {
+    match rebuild_state_at_last_seal(disk, shard, &sealed) {
         Ok(mut state) => {
             let window = restore::restore_dedup_window(&mut state, &sealed);
             let is_newest = window.is_ok() && has_manifest;
@@ -60,7 +60,7 @@ pub(crate) fn salvage_shard(disk: &Arc<dyn Disk>, shard: ShardId, cache: &Arc<Bl
 }
 
 /// Rebuilds the shard's state as of its last `Seal` command (the last flush of the journal to a segment).
-fn latest_state(disk: &Arc<dyn Disk>, shard: ShardId, sealed: &SegmentSet) -> Result<ShardState> {
+fn rebuild_state_at_last_seal(disk: &Arc<dyn Disk>, shard: ShardId, sealed: &SegmentSet) -> Result<ShardState> {
     if sealed.manifest().checkpoint().is_none() {
         return Ok(ShardState::new(shard));
     }

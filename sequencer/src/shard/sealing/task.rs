@@ -75,7 +75,7 @@ async fn back_off(shard: &Shard, sealing: &Sealing, error: &Error) {
     let id = shard.id().0;
     let (trouble, rest) = sealing.record_failure(error);
     metrics::counter!("skein_seal_failures_total").increment(1);
-    set_stuck_gauge(shard, true);
+    set_seal_stuck_gauge(shard, true);
     if trouble.is_lasting {
         tracing::error!(
             shard = id,
@@ -90,7 +90,7 @@ async fn back_off(shard: &Shard, sealing: &Sealing, error: &Error) {
     let _ = runtime::within(rest, sealing.frozen.notified()).await;
 }
 
-fn set_stuck_gauge(shard: &Shard, is_stuck: bool) {
+fn set_seal_stuck_gauge(shard: &Shard, is_stuck: bool) {
     metrics::gauge!("skein_seal_stuck", "shard" => shard.id().0.to_string()).set(if is_stuck { 1.0 } else { 0.0 });
 }
 
@@ -186,7 +186,7 @@ fn write_segment(
 
 async fn finish_seal(shard: &Shard, sealing: &Sealing, generation: u64) {
     if sealing.is_stuck() {
-        set_stuck_gauge(shard, false);
+        set_seal_stuck_gauge(shard, false);
     }
     sealing.publish(generation);
     tracing::debug!(shard = shard.id().0, generation, "published a segment");

@@ -42,7 +42,7 @@ impl MembershipChecker {
         for group in groups {
             let reached = history.reached.entry(group.replica()).or_default();
             *reached = group.status().last_index.max(*reached);
-            if let Some(term) = group.leading_term() {
+            if let Some(term) = group.current_term_if_leader() {
                 let leader = *history.leaders.entry(term).or_insert(group.replica());
                 assert_eq!(leader, group.replica(), "shard {shard} has two leaders in term {term}");
             }

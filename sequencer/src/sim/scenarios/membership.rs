@@ -220,7 +220,7 @@ fn a_leader_that_was_paused_cannot_carry_out_a_cancelled_plan() {
 
         // The old leader leads again, and only then makes the step that it had decided on.
         operator.wait_until(leader, "the old leader follows", |_| group.membership().term > stale.term).await;
-        while group.leading_term().is_none() {
+        while group.current_term_if_leader().is_none() {
             operator.cluster.transfer_leadership_to(leader).await;
             Simulation::sleep(Duration::from_secs(2)).await;
         }

@@ -123,8 +123,9 @@ impl Scenario {
     async fn leader(&self) -> Group {
         let confirmed = async {
             loop {
-                let newest = self.groups().into_iter().max_by_key(Group::leading_term);
-                if let Some(group) = newest.filter(|group| group.leading_term().is_some() && group.is_recovered())
+                let newest = self.groups().into_iter().max_by_key(Group::current_term_if_leader);
+                if let Some(group) =
+                    newest.filter(|group| group.current_term_if_leader().is_some() && group.is_recovered())
                     && runtime::within(Duration::from_secs(1), group.read_index()).await.flatten().is_some()
                 {
                     return group;
@@ -154,7 +155,7 @@ impl Scenario {
     async fn keep_only(&self, ids: &[ReplicaId]) {
         let leader = self.leader().await;
         leader.set_voters(&leader.membership(), ids.iter().copied().collect()).await.unwrap();
-        let is_new_leader = |group: &Group| group.leading_term().is_some() && ids.contains(&group.replica());
+        let is_new_leader = |group: &Group| group.current_term_if_leader().is_some() && ids.contains(&group.replica());
         until("a demoted leader has handed over", || self.groups().iter().any(is_new_leader)).await;
         let leader = self.leader().await;
         let view = leader.membership();
@@ -220,7 +221,7 @@ fn a_replica_that_has_joined_never_founds_a_group() {
         let group = scenario.group(4).unwrap();
         group.initialize(&[NodeId(4)]).await.unwrap();
         Simulation::sleep(PATIENCE).await;
-        assert_eq!((group.leading_term(), group.membership().members()), (None, BTreeSet::new()));
+        assert_eq!((group.current_term_if_leader(), group.membership().members()), (None, BTreeSet::new()));
     });
 }
 
@@ -241,7 +242,7 @@ fn a_stale_candidate_gets_no_votes_from_recreated_replicas() {
 
         let stale = scenario.group(1).unwrap();
         assert_eq!(stale.voters()[..], FOUNDERS, "node 1 still asks nodes 2 and 3 for their votes");
-        assert_eq!(stale.leading_term(), None);
+        assert_eq!(stale.current_term_if_leader(), None);
         assert_eq!([2, 3].map(|node| scenario.group(node).unwrap().status().term), [0, 0]);
     });
 }
@@ -290,7 +291,7 @@ fn a_step_that_is_based_on_an_outdated_view_changes_nothing() {
     Scenario::run(|scenario| async move {
         let leader = scenario.leader().await;
         let outdated = leader.membership();
-        leader.repeat_membership(&outdated).await.unwrap();
+        leader.recommit_current_membership(&outdated).await.unwrap();
         assert_eq!(leader.add_learner(&outdated, joined(4)).await, Err(ChangeFailed::Outdated));
 
         let of_earlier_term = leader.membership();
@@ -317,7 +318,7 @@ fn the_next_leader_finishes_an_interrupted_change_of_voters() {
         let successor = scenario.leader().await;
         let view = successor.membership();
         assert!(view.is_joint() && view.is_committed, "{view:?}");
-        assert_eq!(successor.repeat_membership(&view).await, Err(ChangeFailed::InProgress));
+        assert_eq!(successor.recommit_current_membership(&view).await, Err(ChangeFailed::InProgress));
         successor.finish_joint_change(&view).await.unwrap();
         assert_eq!(successor.membership().voter_sets, [voters]);
     });
@@ -326,7 +327,7 @@ fn the_next_leader_finishes_an_interrupted_change_of_voters() {
 #[test]
 fn leadership_follows_the_preferred_leader_and_avoids_excluded_and_unhealthy_nodes() {
     Scenario::run(|scenario| async move {
-        let leads = |node: u64| scenario.group(node).is_some_and(|group| group.leading_term().is_some());
+        let leads = |node: u64| scenario.group(node).is_some_and(|group| group.current_term_if_leader().is_some());
         Simulation::sleep(Duration::from_secs(1)).await;
         scenario.groups().iter().for_each(|group| group.set_preferred_leader(Some(NodeId(3))));
         until("the preferred node leads", || leads(3)).await;
@@ -334,9 +335,9 @@ fn leadership_follows_the_preferred_leader_and_avoids_excluded_and_unhealthy_nod
         scenario.running.lock()[&NodeId(1)].replicas.avoid_leadership("slow disk", true);
         scenario.groups().iter().for_each(|group| group.set_excluded_leaders([NodeId(3)]));
         until("the only willing node leads", || leads(2)).await;
-        let term = scenario.group(2).unwrap().leading_term();
+        let term = scenario.group(2).unwrap().current_term_if_leader();
         Simulation::sleep(PATIENCE).await;
-        assert_eq!(scenario.group(2).unwrap().leading_term(), term);
+        assert_eq!(scenario.group(2).unwrap().current_term_if_leader(), term);
 
         scenario.power_off(2);
         until("an unwilling node leads, since no other can", || leads(1) || leads(3)).await;
@@ -350,8 +351,8 @@ fn a_removed_replica_may_hold_erased_data_until_its_node_is_removed() {
         scenario.keep_only(&FOUNDERS.map(ReplicaId::from)).await;
         let leader = scenario.leader().await;
         assert_eq!(leader.members()[..], FOUNDERS);
-        assert!(leader.possible_holders().contains(&NodeId(4)));
+        assert!(leader.nodes_that_may_hold_data().contains(&NodeId(4)));
         scenario.net.removed.lock().insert(NodeId(4));
-        assert_eq!(leader.possible_holders()[..], FOUNDERS);
+        assert_eq!(leader.nodes_that_may_hold_data()[..], FOUNDERS);
     });
 }

@@ -94,7 +94,7 @@ impl Scenario {
     fn propose(&self) {
         let running = self.running.lock().clone();
         for (node, RunningNode { group, .. }) in running {
-            let Some(term) = group.leading_term() else { continue };
+            let Some(term) = group.current_term_if_leader() else { continue };
             let first = *self.told.lock().leaders.entry(term).or_insert(node);
             assert_eq!(first, node, "two nodes are leader in term {term}");
             let number = {
@@ -153,13 +153,14 @@ impl FaultTarget for Scenario {
 
     fn leaders(&self) -> Vec<NodeId> {
         let running = self.running.lock();
-        let leads = running.iter().filter(|(_, running)| running.group.leading_term().is_some());
+        let leads = running.iter().filter(|(_, running)| running.group.current_term_if_leader().is_some());
         leads.map(|(node, _)| *node).collect()
     }
 
     async fn transfer_leadership_to(&self, to: NodeId) {
         let running = self.running.lock().clone();
-        for RunningNode { group, .. } in running.into_values().filter(|running| running.group.leading_term().is_some())
+        for RunningNode { group, .. } in
+            running.into_values().filter(|running| running.group.current_term_if_leader().is_some())
         {
             let _ = runtime::within(Duration::from_secs(1), group.raft().trigger().transfer_leader(to.0)).await;
         }

@@ -82,33 +82,36 @@ impl FrozenGeneration {
     /// `None` means that the row was deleted. See `docs/format.md` for the encodings. Tables are sorted one at a time,
     /// so sorting needs 32 bytes of memory per row of the largest table.
     pub fn delta(&self) -> impl Iterator<Item = (Bytes, Option<Bytes>)> + '_ {
-        let conversations = lazily(|| sorted_encoded_rows(&self.conversations, Key::Conversation));
-        let members =
-            lazily(|| sorted_encoded_rows(&self.members, |(conversation, user)| Key::Member(conversation, user)));
-        let users = lazily(|| sorted_encoded_rows(&self.users, Key::User));
-        let names = lazily(|| sorted_encoded_rows(&self.names, Key::Name));
-        let relations = lazily(|| sorted_encoded_rows(&self.relations, |(user, peer)| Key::Relation(user, peer)));
-        let heads = lazily(|| sorted_rows_encoded_with(&self.outboxes, Key::Outbox, |row| row.head().encode()));
-        let pages = lazily(|| self.outbox_pages());
-        let inboxes = lazily(|| sorted_encoded_rows(&self.inboxes, Key::Inbox));
-        let shard = lazily(|| [(Key::Shard.encode(), Some(self.at.row.encode()))].into_iter());
+        let conversations = lazy_iterator(|| sorted_encoded_rows(&self.conversations, Key::Conversation));
+        let members = lazy_iterator(|| {
+            sorted_encoded_rows(&self.members, |(conversation, user)| Key::Member(conversation, user))
+        });
+        let users = lazy_iterator(|| sorted_encoded_rows(&self.users, Key::User));
+        let names = lazy_iterator(|| sorted_encoded_rows(&self.names, Key::Name));
+        let relations =
+            lazy_iterator(|| sorted_encoded_rows(&self.relations, |(user, peer)| Key::Relation(user, peer)));
+        let heads = lazy_iterator(|| sorted_rows_encoded_with(&self.outboxes, Key::Outbox, |row| row.head().encode()));
+        let pages = lazy_iterator(|| self.outbox_pages());
+        let inboxes = lazy_iterator(|| sorted_encoded_rows(&self.inboxes, Key::Inbox));
+        let shard = lazy_iterator(|| [(Key::Shard.encode(), Some(self.at.row.encode()))].into_iter());
         let ids = conversations.chain(members).chain(users).chain(names).chain(relations);
-        let notes = lazily(|| self.removal_marker_rows());
-        let places = lazily(|| self.membership_index_rows());
-        let figures = lazily(|| [(Key::Figures.encode(), Some(self.at.figures.encode()))].into_iter());
+        let notes = lazy_iterator(|| self.removal_marker_rows());
+        let places = lazy_iterator(|| self.membership_index_rows());
+        let figures = lazy_iterator(|| [(Key::Figures.encode(), Some(self.at.figures.encode()))].into_iter());
         let facts = Some(&self.at.facts).filter(|facts| facts.was_ever_set());
         let facts = facts.map(|facts| (Key::Facts.encode(), Some(facts.encode())));
-        let tokens = lazily(|| sorted_encoded_rows(&self.tokens, Key::PushTokens));
+        let tokens = lazy_iterator(|| sorted_encoded_rows(&self.tokens, Key::PushTokens));
         let followers = self.at.followers.as_ref().map(|row| (Key::Followers.encode(), Some(row.encode())));
         let own = inboxes.chain(shard).chain(notes).chain(places).chain(figures).chain(facts);
-        let changes =
-            lazily(|| sorted_encoded_rows(&self.changes, |(conversation, page)| Key::Changes(conversation, page)));
+        let changes = lazy_iterator(|| {
+            sorted_encoded_rows(&self.changes, |(conversation, page)| Key::Changes(conversation, page))
+        });
         let reactors = |(conversation, seq, part)| Key::Reactors(conversation, seq, part);
-        let changed = changes.chain(lazily(move || sorted_encoded_rows(&self.reactors, reactors)));
-        let media = lazily(|| sorted_encoded_rows(&self.media, Key::Media));
-        let uploads = lazily(|| sorted_encoded_rows(&self.uploads, Key::Uploads));
+        let changed = changes.chain(lazy_iterator(move || sorted_encoded_rows(&self.reactors, reactors)));
+        let media = lazy_iterator(|| sorted_encoded_rows(&self.media, Key::Media));
+        let uploads = lazy_iterator(|| sorted_encoded_rows(&self.uploads, Key::Uploads));
         let woken = tokens.chain(followers);
-        let lifetimes = lazily(|| self.message_lifetime_rows());
+        let lifetimes = lazy_iterator(|| self.message_lifetime_rows());
         let files = media.chain(uploads);
         let redactions = self.at.redactions.iter();
         let redactions = redactions.map(|(note, index)| {
@@ -290,6 +293,6 @@ fn sorted_rows_encoded_with<K: Ord + Clone, V>(
 }
 
 /// An iterator that calls `begin` only when its first item is requested.
-fn lazily<I: Iterator>(begin: impl FnOnce() -> I) -> impl Iterator<Item = I::Item> {
+fn lazy_iterator<I: Iterator>(begin: impl FnOnce() -> I) -> impl Iterator<Item = I::Item> {
     std::iter::once_with(begin).flatten()
 }

@@ -66,7 +66,7 @@ impl Rebuild {
         let decoded = Key::decode(key).map_err(|bad| malformed_row_error(shard, key_prefix_as_hex(key), bad))?;
         // Among the rows skipped here are those of the membership index (`Key::Place`), because that index is rebuilt
         // from the member rows.
-        if decoded.is_note() || matches!(decoded, Key::Place(..)) || self.has_seen(&decoded) {
+        if decoded.is_note() || matches!(decoded, Key::Place(..)) || self.is_row_already_loaded(&decoded) {
             return Ok(());
         }
         let Some(value) = value else {
@@ -138,7 +138,7 @@ impl Rebuild {
         Ok((row, self.figures))
     }
 
-    fn has_seen(&self, key: &Key) -> bool {
+    fn is_row_already_loaded(&self, key: &Key) -> bool {
         let is_held = match key {
             Key::Conversation(id) => self.state.conversations.near(id).is_some(),
             Key::Member(conversation, user) => self.state.members.near(&(*conversation, *user)).is_some(),

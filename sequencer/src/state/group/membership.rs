@@ -105,7 +105,7 @@ impl ShardState {
         if let Some(link) = change.link
             && let Some(row) = self.conversations.get_mut(&change.group)
         {
-            row.use_link(link);
+            row.consume_join_link_use(link);
         }
         if let Some(heir) = heir {
             self.transfer_ownership(change.group, heir, out);

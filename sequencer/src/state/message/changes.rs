@@ -50,7 +50,7 @@ impl ShardState {
         if !lasts_as_long || (edit.until != TimeMs(0) && self.own.time > edit.until) {
             return Err(Refusal::NotAllowed);
         }
-        let edits = self.changes_of(key.conversation, edit.seq).map_or(0, |changed| changed.edits.len());
+        let edits = self.edit_and_reaction_state(key.conversation, edit.seq).map_or(0, |changed| changed.edits.len());
         if edits >= Changed::EDITS_MAX {
             return Err(Refusal::LimitReached);
         }
@@ -105,7 +105,7 @@ impl ShardState {
             self.force_next_segment_write();
             return Ok(Outcome::Done);
         }
-        let free = || self.changes_of(conversation, seq).map_or(Some(0), Changed::free_reaction_index);
+        let free = || self.edit_and_reaction_state(conversation, seq).map_or(Some(0), Changed::free_reaction_index);
         let place =
             set_bit_indexes(if is_added { slots } else { own }).next().or_else(free).ok_or(Refusal::LimitReached)?;
         let toggled = own | 1 << place;
@@ -130,7 +130,7 @@ impl ShardState {
     /// The positions in the message's reaction list that hold this reaction, as a bit set. Below format level 3, two
     /// reactions match only if their bytes are equal.
     fn matching_reactions_bitmask(&self, react: &React) -> u32 {
-        let Some(changed) = self.changes_of(react.conversation, react.seq) else { return 0 };
+        let Some(changed) = self.edit_and_reaction_state(react.conversation, react.seq) else { return 0 };
         if self.level() >= Level::THIRD {
             return changed.slots_of(&react.text);
         }
@@ -147,7 +147,8 @@ impl ShardState {
         if let Some(known) = self.retry_outcome(&key, count.hash())? {
             return Ok(known);
         }
-        let is_untold = self.changes_of(key.conversation, count.seq).is_some_and(|changed| changed.is_untold);
+        let is_untold =
+            self.edit_and_reaction_state(key.conversation, count.seq).is_some_and(|changed| changed.is_untold);
         let is_gone = self.conversation(key.conversation).is_none_or(|row| is_message_removed(row, count.seq));
         if is_gone || !is_untold {
             return Ok(Outcome::Done);
@@ -195,7 +196,7 @@ impl ShardState {
     }
 
     /// A message's edit and reaction state.
-    fn changes_of(&self, conversation: ConversationId, seq: SeqId) -> Option<&Changed> {
+    fn edit_and_reaction_state(&self, conversation: ConversationId, seq: SeqId) -> Option<&Changed> {
         self.changes.get(&(conversation, ChangesRow::page_of(seq)))?.get(seq)
     }
 
@@ -256,7 +257,7 @@ impl ShardState {
                 self.reactors.insert(key, ReactorsRow::default());
             }
         }
-        if self.changes_of(conversation, seq).is_some() {
+        if self.edit_and_reaction_state(conversation, seq).is_some() {
             let changed = self.message_changes_mut(conversation, seq);
             (changed.recalled_at, changed.is_untold) = (index, false);
             changed.reactions.clear();

@@ -38,7 +38,7 @@ impl ShardState {
         row.optional_state_mut().trim(Floor { time: floor.time.min(now), ..floor });
         row.unpin_removed_messages(|seq| seq < floor.before);
         self.force_next_segment_write();
-        self.own.trimmed.count_trimmed(now, floor.ordinal.0.saturating_sub(before.ordinal.0));
+        self.own.trimmed.add_to_trimmed_message_counts(now, floor.ordinal.0.saturating_sub(before.ordinal.0));
         Ok(Outcome::Done)
     }
 

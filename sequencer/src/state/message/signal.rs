@@ -122,7 +122,7 @@ impl ShardState {
     /// the limit of unread notifications. The request that caused it remains pending, and is still listed in the user's
     /// contacts or in the group.
     fn append_signal_unless_full(&mut self, user: UserId, signal: &SignalBody, out: &mut Applied) {
-        if !signal.news.is_spammable() || self.unread_signals(user) < UNREAD_SIGNALS_MAX {
+        if !signal.news.can_be_retriggered_by_any_user() || self.unread_signals(user) < UNREAD_SIGNALS_MAX {
             self.append_signal(user, signal, out);
         }
     }

@@ -89,10 +89,10 @@ impl NodeArgs {
 impl DrainArgs {
     /// The request to drain the node.
     pub fn drain(self) -> Request {
-        self.unless_cancelled(NodeAction::Drain)
+        self.into_action_or_cancel_request(NodeAction::Drain)
     }
 
-    fn unless_cancelled(self, action: NodeAction) -> Request {
+    fn into_action_or_cancel_request(self, action: NodeAction) -> Request {
         if self.cancel { self.target.cancel() } else { Request { action, target: self.target } }
     }
 }
@@ -101,7 +101,7 @@ impl RemoveArgs {
     /// The request to remove the node.
     pub fn remove(self) -> Request {
         let action = NodeAction::Remove(self.media());
-        self.drain.unless_cancelled(action)
+        self.drain.into_action_or_cancel_request(action)
     }
 
     fn media(&self) -> NodeMedia {
@@ -117,7 +117,7 @@ impl ReplaceArgs {
     /// Builds the request to replace the node.
     pub fn replace(self) -> Request {
         let action = NodeAction::Replace(self.with.map(NodeId), self.remove.media());
-        self.remove.drain.unless_cancelled(action)
+        self.remove.drain.into_action_or_cancel_request(action)
     }
 }
 

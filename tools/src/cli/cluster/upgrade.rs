@@ -49,7 +49,7 @@ pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result
         let summary = UpgradeSummary { from_level: from.0, to_level: to.0, upgraded, adds, obstacles };
         printer.line(&serde_json::to_string(&summary)?)?;
     } else if obstacles.is_empty() {
-        printer.line(&headline(&upgrade, args.dry_run))?;
+        printer.line(&upgrade_summary_line(&upgrade, args.dry_run))?;
         adds.iter().try_for_each(|what| printer.line(&format!("  {what}")))?;
     }
     printer.flush()?;
@@ -62,7 +62,7 @@ pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result
     Ok(())
 }
 
-fn headline(Upgrade { from, to, .. }: &Upgrade, dry_run: bool) -> String {
+fn upgrade_summary_line(Upgrade { from, to, .. }: &Upgrade, dry_run: bool) -> String {
     match (from < to, dry_run) {
         (false, _) => format!("already at level {to}, the newest that the server supports"),
         (true, true) => format!("ready to upgrade from level {from} to level {to} (dry run, nothing was changed):"),

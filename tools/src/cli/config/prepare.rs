@@ -93,10 +93,10 @@ pub fn run(args: &Args, printer: &mut Printer) -> Outcome {
 
     let row = |name: &str, copy_to| DirectoryRow { directory: args.out.join(name).display().to_string(), copy_to };
     let node_row = |(node, host): (NodeId, &Host)| {
-        row(&node_name(node), format!("{} on {}", args.installed_dir(&node_name(node)), host.0))
+        row(&node_name(node), format!("{} on {}", args.config_dir_on_target_host(&node_name(node)), host.0))
     };
     let mut rows: Vec<_> = args.nodes().map(node_row).collect();
-    rows.push(row(GATEWAY, format!("{} on each standalone gateway, if any", args.installed_dir(GATEWAY))));
+    rows.push(row(GATEWAY, format!("{} on each standalone gateway, if any", args.config_dir_on_target_host(GATEWAY))));
     rows.push(row("ca", "a safe place that is not on any node; clients need only ca.pem".into()));
     printer.list(&rows)
 }
@@ -139,13 +139,13 @@ impl Args {
         (1..).map(NodeId).zip(&self.hosts)
     }
 
-    fn installed_dir(&self, name: &str) -> String {
+    fn config_dir_on_target_host(&self, name: &str) -> String {
         self.config_dir.replace("{name}", name)
     }
 
     /// Returns the path at which a file will be installed on the target machine, as a TOML string.
-    fn installed_file(&self, name: &str, file: &str) -> String {
-        quoted(&format!("{}/{file}", self.installed_dir(name).trim_end_matches('/')))
+    fn install_path_as_toml_string(&self, name: &str, file: &str) -> String {
+        quoted(&format!("{}/{file}", self.config_dir_on_target_host(name).trim_end_matches('/')))
     }
 
     /// Returns the names in a certificate. They include the loopback names, for commands run on the machine itself.
@@ -172,8 +172,8 @@ impl Args {
             data_dir = quoted(&self.data_dir.replace("{name}", &name)),
             shards = self.shards,
             client_settings = self.client_settings(&name, host.ip(), Some(self.public_host.as_ref().unwrap_or(host))),
-            token_key = self.installed_file(&name, "token.pem"),
-            admin_key = self.installed_file(&name, "admin.pem"),
+            token_key = self.install_path_as_toml_string(&name, "token.pem"),
+            admin_key = self.install_path_as_toml_string(&name, "admin.pem"),
             cluster = listen_address(host.ip(), CLUSTER_PORT),
             address = host.with_port(CLUSTER_PORT),
             join = list(others),
@@ -195,7 +195,8 @@ impl Args {
 
     /// Returns the settings that nodes and gateways share: listeners, certificates and advertised addresses.
     fn client_settings(&self, name: &str, ip: Option<IpAddr>, advertised: Option<&Host>) -> String {
-        let [ca, cert, key] = ["ca.pem", "node.pem", "node.key"].map(|file| self.installed_file(name, file));
+        let [ca, cert, key] =
+            ["ca.pem", "node.pem", "node.key"].map(|file| self.install_path_as_toml_string(name, file));
         let admin_ip = ip.filter(IpAddr::is_loopback).unwrap_or(Ipv4Addr::LOCALHOST.into());
         let ipconf = advertised.map_or_else(String::new, |host| {
             let (tcp, http) = (host.with_port(CLIENT_PORT), host.with_port(HTTP_PORT));

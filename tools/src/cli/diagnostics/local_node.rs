@@ -35,7 +35,7 @@ pub(super) struct LocalNode {
 }
 
 impl LocalNode {
-    pub(super) async fn examine(config: Config) -> anyhow::Result<LocalNode> {
+    pub(super) async fn inspect_local_node(config: Config) -> anyhow::Result<LocalNode> {
         // Skip certificate verification: the certificate is for the node's public name, but these requests go to a
         // local address.
         let http = Client::builder().tls_danger_accept_invalid_certs(true).redirect(reqwest::redirect::Policy::none());

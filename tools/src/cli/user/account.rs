@@ -298,7 +298,7 @@ fn read_credential_line(input: impl Read) -> anyhow::Result<Credential> {
 /// Prompts on the terminal, with echo off.
 async fn prompt_hidden(question: &str) -> Result<String, Failure> {
     eprint!("{question}");
-    let _hidden = EchoOff::disable_echo();
+    let _hidden = EchoOffGuard::disable_echo();
     let typed = tokio::select! {
         typed = tokio::task::spawn_blocking(|| read_credential_line(io::stdin().lock())) => typed??,
         _ = tokio::signal::ctrl_c() => {
@@ -313,22 +313,22 @@ async fn prompt_hidden(question: &str) -> Result<String, Failure> {
 }
 
 /// Guard that turns terminal echo off until it is dropped.
-struct EchoOff {
+struct EchoOffGuard {
     before: Option<Termios>,
 }
 
-impl EchoOff {
-    fn disable_echo() -> EchoOff {
+impl EchoOffGuard {
+    fn disable_echo() -> EchoOffGuard {
         let before = tcgetattr(io::stdin()).ok();
         if let Some(mut modes) = before.clone() {
             modes.local_modes.remove(LocalModes::ECHO);
             let _ = tcsetattr(io::stdin(), OptionalActions::Now, &modes);
         }
-        EchoOff { before }
+        EchoOffGuard { before }
     }
 }
 
-impl Drop for EchoOff {
+impl Drop for EchoOffGuard {
     fn drop(&mut self) {
         if let Some(before) = &self.before {
             let _ = tcsetattr(io::stdin(), OptionalActions::Now, before);

@@ -192,12 +192,12 @@ struct ProfileTokenSource {
 
 impl TokenSource for ProfileTokenSource {
     fn token(&self, rejected: bool) -> Pin<Box<dyn Future<Output = Result<String, Error>> + Send + '_>> {
-        Box::pin(async move { self.valid_token(rejected).await.map_err(into_client_error) })
+        Box::pin(async move { self.load_or_refresh_access_token(rejected).await.map_err(into_client_error) })
     }
 }
 
 impl ProfileTokenSource {
-    async fn valid_token(&self, rejected: bool) -> anyhow::Result<String> {
+    async fn load_or_refresh_access_token(&self, rejected: bool) -> anyhow::Result<String> {
         let profile = self.load()?;
         if !rejected && has_fresh_access_token(&profile) {
             return Ok(profile.access_token);

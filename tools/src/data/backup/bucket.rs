@@ -99,7 +99,7 @@ impl Bucket {
         let (client, object, mut file) = (&self.0, self.0.object(path), File::open(local)?);
         client.chunks.lock().retain(|chunk| chunk.object != object);
         if file.metadata()?.len() <= PART_BYTES {
-            return client.run(client.store.put(&object, read_part(&mut file)?.into())).map(drop);
+            return client.run(client.store.put(&object, read_multipart_upload_part(&mut file)?.into())).map(drop);
         }
         let mut upload = client.run(client.store.put_multipart(&object))?;
         let uploaded = client.upload_parts(&mut *upload, &mut file);
@@ -137,7 +137,7 @@ impl Client {
 
     fn upload_parts(&self, upload: &mut dyn MultipartUpload, file: &mut File) -> io::Result<()> {
         loop {
-            let part = read_part(file)?;
+            let part = read_multipart_upload_part(file)?;
             if part.is_empty() {
                 return self.run(upload.complete()).map(drop);
             }
@@ -266,7 +266,7 @@ fn configure(bucket: &str) -> anyhow::Result<AmazonS3> {
     Ok(builder.with_bucket_name(bucket).with_allow_http(scheme == Some("http")).with_retry(retry).build()?)
 }
 
-fn read_part(file: &mut File) -> io::Result<Vec<u8>> {
+fn read_multipart_upload_part(file: &mut File) -> io::Result<Vec<u8>> {
     let mut part = Vec::new();
     file.take(PART_BYTES).read_to_end(&mut part)?;
     Ok(part)

@@ -180,7 +180,7 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
     let mut printer = Printer::new(globals);
     match args.command {
         Command::Save(args) => {
-            let saved = save_from_any_server(&args, globals)?;
+            let saved = take_backup_from_any_server(&args, globals)?;
             if let Some(why) = &saved.no_points {
                 eprintln!("point-in-time restore is not possible between the previous backup and this one: {why}");
             }
@@ -193,7 +193,7 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
 
 /// Takes a backup, trying the servers in turn until one completes it. Replicas have identical segment files, so each
 /// attempt reuses the files that earlier attempts fetched.
-fn save_from_any_server(args: &SaveArgs, globals: &Globals) -> Result<CompletedBackup, Failure> {
+fn take_backup_from_any_server(args: &SaveArgs, globals: &Globals) -> Result<CompletedBackup, Failure> {
     if args.link && bucket::as_url(&args.path).is_some() {
         return Err(Failure::Usage("--link requires a backup directory, not an S3 store".into()));
     }

@@ -145,7 +145,7 @@ pub fn run(args: Args, printer: &mut Printer) -> Outcome {
         None => restore_shards(&store, &save, &sets, &known, place),
     })?;
     if let Some(config) = &cluster {
-        make_first_node(config)?;
+        convert_restored_node_to_cluster(config)?;
     }
     printer.one(&RestoreSummary {
         data_dir: args.data_dir.display().to_string(),
@@ -180,7 +180,7 @@ fn load_cluster_config(
     Ok(config::load(&Sources { dev: save.dev, file: Some(file), environment, flags })?)
 }
 
-fn make_first_node(config: &Config) -> anyhow::Result<()> {
+fn convert_restored_node_to_cluster(config: &Config) -> anyhow::Result<()> {
     let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
     gateway::node::convert_to_cluster(config, &now).context(
         "the backup is restored as a single node; correct the following and run `skein cluster init --keep-data`",

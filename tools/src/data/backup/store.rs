@@ -115,7 +115,7 @@ impl Store {
         self.create()?;
         let lock = self.lock()?;
         crate::common::output::warn_if_exposed(&self.root);
-        let newest = numbers_in(&self.metadata_file_names()?, BACKUP_FILE_SUFFIX).max();
+        let newest = parse_backup_numbers(&self.metadata_file_names()?, BACKUP_FILE_SUFFIX).max();
         Ok(Reservation { number: newest.unwrap_or(0) + 1, _directory_lock: Some(lock) })
     }
 
@@ -127,7 +127,8 @@ impl Store {
         if names.is_empty() && !(bucket.list("")?.is_empty() && bucket.list_dirs("")?.is_empty()) {
             bail!("{self} is neither empty nor a backup directory");
         }
-        let taken = numbers_in(&names, BACKUP_FILE_SUFFIX).chain(numbers_in(&names, RESERVATION_SUFFIX));
+        let taken =
+            parse_backup_numbers(&names, BACKUP_FILE_SUFFIX).chain(parse_backup_numbers(&names, RESERVATION_SUFFIX));
         let number = taken.max().unwrap_or(0) + 1;
         let path = format!("{BACKUP_METADATA_DIR}/{number:010}{RESERVATION_SUFFIX}");
         match bucket.create_empty(&path) {
@@ -173,7 +174,7 @@ impl Store {
         if names.is_empty() && !self.root.join(BACKUP_METADATA_DIR).is_dir() {
             bail!("{self} holds no backups");
         }
-        let mut numbers: Vec<u64> = numbers_in(&names, BACKUP_FILE_SUFFIX).collect();
+        let mut numbers: Vec<u64> = parse_backup_numbers(&names, BACKUP_FILE_SUFFIX).collect();
         numbers.sort_unstable();
         numbers.into_iter().map(|number| self.load_backup(number)).collect()
     }
@@ -295,7 +296,7 @@ fn backup_file_path(number: u64) -> String {
 }
 
 /// Parses the backup numbers from the file names that end in `suffix`.
-fn numbers_in(names: &[String], suffix: &str) -> impl Iterator<Item = u64> {
+fn parse_backup_numbers(names: &[String], suffix: &str) -> impl Iterator<Item = u64> {
     names.iter().filter_map(move |name| name.strip_suffix(suffix)?.parse().ok())
 }
 

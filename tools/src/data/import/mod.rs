@@ -123,7 +123,7 @@ impl Row for ImportSummary {
 pub fn run(args: Args, globals: &Globals) -> Outcome {
     let mut printer = Printer::new(globals);
     let name = args.path.display().to_string();
-    let (mut input, verified) = source::open_verified(&args.path)?;
+    let (mut input, verified) = source::verify_and_open_jsonl_input(&args.path)?;
     let erased = collect_erasures(&args)?;
     if args.live {
         let admin = AdminArgs { data_dir: args.data_dir, admin_key: args.admin_key };

@@ -21,11 +21,11 @@ use crate::data::jsonl::{self, Selection};
 const COPY_BYTES_MAX: u64 = 1 << 40;
 
 /// Verifies the input, and returns it as a seekable file of JSON lines together with a summary of its contents.
-pub(super) fn open_verified(path: &Path) -> Result<(File, Verified), Failure> {
+pub(super) fn verify_and_open_jsonl_input(path: &Path) -> Result<(File, Verified), Failure> {
     let opened = if path == Path::new("-") {
         copy_and_verify(io::stdin().lock())
     } else if path.is_dir() {
-        verify_in_place(convert_backup(path)?)
+        verify_in_place(convert_backup_to_jsonl(path)?)
     } else {
         verify_file(File::open(path).with_context(|| format!("cannot read {}", path.display()))?)
     };
@@ -55,7 +55,7 @@ fn copy_and_verify(input: impl Read) -> anyhow::Result<(File, Verified)> {
 }
 
 /// Writes the newest backup of a directory as JSON lines.
-fn convert_backup(path: &Path) -> Result<File, Failure> {
+fn convert_backup_to_jsonl(path: &Path) -> Result<File, Failure> {
     let mut file = temporary_file()?;
     let store = Store::at(path);
     let sets = store.sets(&backup::choose(&store, None)?)?;

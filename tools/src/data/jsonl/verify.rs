@@ -352,7 +352,7 @@ impl Verifier {
              such messages)",
         )?;
         let id = ConversationId(record.conversation.0);
-        self.check_next_records(id, (record.seq, record.seq), (before, record.ordinal), record.time_ms)?;
+        self.check_seq_ids_are_consecutive(id, (record.seq, record.seq), (before, record.ordinal), record.time_ms)?;
         let sealed = record.clone().sealed(sequencer::founding::CONTENT_INDEX)?;
         require(sealed.body.len() <= BODY_BYTES_MAX, || {
             format!("the record has a body of more than {BODY_BYTES_MAX} bytes")
@@ -371,11 +371,16 @@ impl Verifier {
             "the range of trimmed records ends before it begins".into()
         })?;
         let id = ConversationId(range.conversation.0);
-        self.check_next_records(id, (range.first, range.last), (range.ordinal_before, range.ordinal), range.time_ms)
+        self.check_seq_ids_are_consecutive(
+            id,
+            (range.first, range.last),
+            (range.ordinal_before, range.ordinal),
+            range.time_ms,
+        )
     }
 
     /// Checks that the records in `seqs` are the next ones expected.
-    fn check_next_records(
+    fn check_seq_ids_are_consecutive(
         &mut self,
         id: ConversationId,
         seqs: (u64, u64),

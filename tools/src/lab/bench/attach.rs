@@ -99,7 +99,7 @@ struct Report {
 }
 
 /// The gateway and core node processes that the benchmark measures.
-struct Testbed<'a> {
+struct MeasuredProcesses<'a> {
     cluster: &'a LocalCluster,
     /// CPU use of the gateway and of the core node when idle, where 1.0 is one fully used CPU.
     idle: [f64; 2],
@@ -148,7 +148,7 @@ fn measure_one_user(args: &Args, target: &Target, cluster: &LocalCluster) -> Res
     let members = vec![reader.account.clone(); attaches];
     let servers = vec![cluster.gateways[0].listen];
     let mut crowd = Crowd::start(&CrowdPlan { servers, members, ..CrowdPlan::default() }, 1)?;
-    let testbed = Testbed::with_idle_baseline(cluster);
+    let testbed = MeasuredProcesses::with_idle_baseline(cluster);
     let first = testbed.measure_attach_cost(&mut crowd, attaches, 1)?;
     crowd.leave()?;
     std::thread::sleep(SETTLE_TIME);
@@ -167,7 +167,7 @@ fn measure_many_users(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let group = runtime.block_on(Group::create(target, args.users as usize))?;
     let mut crowd = Crowd::start(&group.plan(vec![cluster.gateways[0].listen]), 1)?;
-    let testbed = Testbed::with_idle_baseline(cluster);
+    let testbed = MeasuredProcesses::with_idle_baseline(cluster);
     let (half, all) = (args.users as usize / 2, args.users as usize);
     let mut resident = Vec::with_capacity(MEMORY_SAMPLES + 1);
     let mut look = |announced: usize| {
@@ -186,10 +186,10 @@ fn measure_many_users(
     Ok((first, testbed.measure_attach_cost(&mut crowd, all, DEFAULT_CONCURRENT_CONNECTS)?, grown))
 }
 
-impl<'a> Testbed<'a> {
+impl<'a> MeasuredProcesses<'a> {
     /// Waits for the processes to settle, and measures their idle CPU use.
-    fn with_idle_baseline(cluster: &'a LocalCluster) -> Testbed<'a> {
-        let mut testbed = Testbed { cluster, idle: [0.0; 2] };
+    fn with_idle_baseline(cluster: &'a LocalCluster) -> MeasuredProcesses<'a> {
+        let mut testbed = MeasuredProcesses { cluster, idle: [0.0; 2] };
         std::thread::sleep(SETTLE_TIME);
         let before = testbed.cpu_seconds();
         std::thread::sleep(SETTLE_TIME);

@@ -191,7 +191,7 @@ impl Driver {
             let (done, of) = self.progress();
             audience.progress(self.phase, done, of);
             if done == of {
-                self.next_phase();
+                self.advance_replay_phase();
                 audience.phase(self.phase, &self);
             }
         }
@@ -224,7 +224,7 @@ impl Driver {
         }
     }
 
-    fn next_phase(&mut self) {
+    fn advance_replay_phase(&mut self) {
         self.phase = match self.phase {
             Phase::Connecting => {
                 self.queue_request_per_conversation(SideRequest::Create);
@@ -265,13 +265,13 @@ impl Driver {
         self.play_begun = self.now;
         for conversation in 0..self.groups.len() as u32 {
             let run = self.schedule.begin(&self.chat, conversation);
-            self.release_messages(conversation, run);
+            self.allow_sending_messages(conversation, run);
         }
     }
 
     /// Allows the conversation's messages in the range `run` to be sent. Each is queued once its scheduled time
     /// arrives.
-    pub(super) fn release_messages(&mut self, conversation: u32, run: std::ops::Range<u32>) {
+    pub(super) fn allow_sending_messages(&mut self, conversation: u32, run: std::ops::Range<u32>) {
         for index in run {
             let message = self.chat.conversations[conversation as usize].messages[index as usize];
             match &mut self.pace {

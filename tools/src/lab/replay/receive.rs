@@ -87,7 +87,7 @@ impl Driver {
                 self.verify_record(conversation, index, record, "delivered");
                 self.count_delivery(conversation, index, came);
                 let run = self.schedule.received(&self.chat, conversation, user, index);
-                self.release_messages(conversation, run);
+                self.allow_sending_messages(conversation, run);
             }
             RecordClass::Own => {
                 self.verify_record(conversation, index, record, "delivered");

@@ -30,7 +30,7 @@ pub struct Cluster {
     nodes: Vec<Node>,
     gateways: Vec<Gateway>,
     /// The state that is needed only by runs in which nodes join and leave the cluster.
-    turnover: Option<Turnover>,
+    turnover: Option<NodeReplacementResources>,
     /// The network between the nodes, or `None` for a single node.
     network: Option<Network>,
     /// The traffic that is currently blocked for each machine.
@@ -42,7 +42,7 @@ pub struct Cluster {
 }
 
 /// The state needed to replace a node of the test cluster with a new node.
-struct Turnover {
+struct NodeReplacementResources {
     /// The spare machine: the one on which the next node will join, or on which a departing node still runs.
     spare: Node,
     /// Gives each node position (`n1`, `n2`, ...) a client address that stays the same when the node is replaced.
@@ -69,7 +69,7 @@ pub struct ClusterOptions {
 }
 
 impl ClusterOptions {
-    fn has_fault(&self, test: fn(FaultKind) -> bool) -> bool {
+    fn any_fault_kind_matches(&self, test: fn(FaultKind) -> bool) -> bool {
         self.faults.iter().copied().any(test)
     }
 
@@ -99,9 +99,9 @@ impl Cluster {
         let private = std::os::unix::fs::PermissionsExt::from_mode(logstore::io::private::DIR_MODE);
         let dir = tempfile::Builder::new().prefix("skein-torture-").permissions(private).tempdir()?;
         let disk_of = |number: u16| Disk::create(&dir.path().join(format!("node-{number}")));
-        let has_spare = wanted.has_fault(FaultKind::changes_cluster_map);
+        let has_spare = wanted.any_fault_kind_matches(FaultKind::changes_cluster_map);
         let machines = wanted.nodes + u16::from(has_spare);
-        let with_disks = (1..=machines).filter(|_| wanted.has_fault(FaultKind::needs_disk_images));
+        let with_disks = (1..=machines).filter(|_| wanted.any_fault_kind_matches(FaultKind::needs_disk_images));
         let disks = with_disks.map(disk_of).collect::<anyhow::Result<Vec<_>>>()?;
         let network = wanted.create_network(machines)?;
         // A binary given by the user may be from any release, so use the first storage format level, which all releases
@@ -114,7 +114,8 @@ impl Cluster {
         let mut nodes: Vec<Node> =
             nodes.into_iter().map(|node| Node::new(node, wanted.binary.clone(), &wanted.node_arguments())).collect();
         nodes.iter_mut().zip(disks).for_each(|(node, disk)| node.disk = Some(disk));
-        let turnover = nodes.pop_if(|_| has_spare).map(|spare| Turnover::new(spare, &nodes)).transpose()?;
+        let turnover =
+            nodes.pop_if(|_| has_spare).map(|spare| NodeReplacementResources::new(spare, &nodes)).transpose()?;
         let gateways = gateways
             .into_iter()
             .map(|gateway| Gateway::new(gateway, wanted.binary.clone(), &wanted.arguments))
@@ -325,7 +326,7 @@ impl Cluster {
         Ok(&mut self.turnover()?.spare)
     }
 
-    fn turnover(&mut self) -> anyhow::Result<&mut Turnover> {
+    fn turnover(&mut self) -> anyhow::Result<&mut NodeReplacementResources> {
         self.turnover.as_mut().context("this torture run has no spare machine for membership changes")
     }
 
@@ -342,9 +343,9 @@ impl Cluster {
     }
 }
 
-impl Turnover {
-    fn new(spare: Node, founders: &[Node]) -> std::io::Result<Turnover> {
+impl NodeReplacementResources {
+    fn new(spare: Node, founders: &[Node]) -> std::io::Result<NodeReplacementResources> {
         let load_balancer = LoadBalancer::new(founders.iter().map(Node::listen))?;
-        Ok(Turnover { spare, load_balancer, last_id: NodeId(founders.len() as u64) })
+        Ok(NodeReplacementResources { spare, load_balancer, last_id: NodeId(founders.len() as u64) })
     }
 }

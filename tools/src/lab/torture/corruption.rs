@@ -41,16 +41,16 @@ impl Injector {
         let corrupted = &self.retry(|| self.with_node(replica, corrupt)).await?;
         if is_down {
             self.with_node(replica, Node::spawn).await?;
-            self.until_ready(replica).await?;
+            self.wait_until_node_ready(replica).await?;
         }
-        self.retry(|| async move { corrupted.ensure_is_gone() }).await?;
+        self.retry(|| async move { corrupted.ensure_replaced_or_merged_away() }).await?;
         self.retry(|| self.with_node(replica, |node| node.ensure_gauge("skein_corrupt_segments", 0.0))).await
     }
 
     /// Kills a node and corrupts each of its journal files. Then waits until the node has replaced its damaged replicas
     /// with new ones.
     pub(super) async fn corrupt_journal(&self, replica: Replica, chance: &mut SmallRng) -> anyhow::Result<()> {
-        let before = self.retry(|| self.own_report(replica)).await?;
+        let before = self.retry(|| self.query_node_membership_state(replica)).await?;
         let corrupt = |node: &mut Node| {
             node.kill();
             for path in files_in(&node.data_dir().join("journal"))? {
@@ -62,13 +62,13 @@ impl Injector {
             node.spawn()
         };
         self.with_node(replica, corrupt).await?;
-        self.until_rejoined(replica, before.generation, chance).await
+        self.wait_until_rejoined(replica, before.generation, chance).await
     }
 }
 
 impl CorruptFile {
     /// Fails if the corrupted file is still in place, that is, it has been neither replaced nor removed by a merge.
-    fn ensure_is_gone(&self) -> anyhow::Result<()> {
+    fn ensure_replaced_or_merged_away(&self) -> anyhow::Result<()> {
         let inode = self.file.metadata()?.ino();
         let is_there = std::fs::metadata(&self.path).is_ok_and(|found| found.ino() == inode);
         ensure!(!is_there, "the node has not replaced the corrupt file {}", self.path.display());

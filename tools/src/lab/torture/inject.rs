@@ -116,7 +116,7 @@ impl Injector {
         self.recorder.record_disruption();
         let holds = if kind.is_procedure() {
             let began = Instant::now();
-            let completed = self.recorder.disrupting(self.run_procedure(&injection, process)).await;
+            let completed = self.recorder.disrupting(self.run_multi_step_fault(&injection, process)).await;
             completed.with_context(|| format!("{} of {}", kind.name(), replica.name()))?;
             lasts = began.elapsed();
             began
@@ -151,14 +151,14 @@ impl Injector {
         if kind == FaultKind::SyncLies && self.with_node(replica, |node| Ok(node.binary.is_none())).await? {
             // A node that finds its journal corrupt joins the cluster again. It reports ready shortly before it becomes
             // a voter, so wait until the membership change is complete.
-            self.until_reported(replica, is_settled).await?;
+            self.wait_for_node_report(replica, is_settled).await?;
         }
         Ok(holds)
     }
 
     /// Runs a fault that has several steps. `process` is a lock on the node: once it is dropped, other faults may be
     /// injected into that node.
-    async fn run_procedure(&self, injection: &Injection, process: OwnedMutexGuard<()>) -> anyhow::Result<()> {
+    async fn run_multi_step_fault(&self, injection: &Injection, process: OwnedMutexGuard<()>) -> anyhow::Result<()> {
         let &Injection { at, replica, kind, lasts, .. } = injection;
         let chance = &mut SmallRng::seed_from_u64(at.as_millis() as u64);
         with_cluster(&self.cluster, Cluster::ensure_all_running).await?;
@@ -170,7 +170,7 @@ impl Injector {
             FaultKind::CorruptJournal => self.corrupt_journal(replica, chance).await,
             FaultKind::Replace => self.replace_node(replica, process, chance).await,
             FaultKind::Remove => self.add_and_remove_node(replica, process, chance).await,
-            FaultKind::Drain => self.drain_and_cancel(replica, process, lasts).await,
+            FaultKind::Drain => self.drain_node_then_return_to_service(replica, process, lasts).await,
             FaultKind::LostDisk => self.replace_lost_disk(replica, chance).await,
             FaultKind::NewAddress => self.move_to_new_address(replica).await,
             _ => anyhow::bail!("the fault {} cannot be run as a multi-step procedure", kind.name()),

@@ -35,10 +35,10 @@ impl Injector {
     ) -> anyhow::Result<()> {
         let leaver = self.id_at(replica).await?;
         self.retry(|| self.run_command("replace", leaver, WITHOUT_MEDIA)).await?;
-        self.add_successor(replica, chance).await?;
+        self.start_replacement_node(replica, chance).await?;
         drop(process);
-        self.see_leaver_exit(chance).await?;
-        self.until_reported(replica, is_settled).await
+        self.wait_for_removed_node_exit(chance).await?;
+        self.wait_for_node_report(replica, is_settled).await
     }
 
     /// Adds a new node, waits until it is a voter, and then removes an old node.
@@ -49,16 +49,16 @@ impl Injector {
         chance: &mut SmallRng,
     ) -> anyhow::Result<()> {
         let leaver = self.id_at(replica).await?;
-        self.add_successor(replica, chance).await?;
+        self.start_replacement_node(replica, chance).await?;
         drop(process);
-        self.until_reported(replica, is_settled).await?;
+        self.wait_for_node_report(replica, is_settled).await?;
         self.retry(|| self.run_command("remove", leaver, WITHOUT_MEDIA)).await?;
-        self.see_leaver_exit(chance).await?;
-        self.until_reported(replica, is_settled).await
+        self.wait_for_removed_node_exit(chance).await?;
+        self.wait_for_node_report(replica, is_settled).await
     }
 
     /// Drains a node, and returns it to service after `lasts`.
-    pub(super) async fn drain_and_cancel(
+    pub(super) async fn drain_node_then_return_to_service(
         &self,
         replica: Replica,
         process: OwnedMutexGuard<()>,
@@ -67,37 +67,37 @@ impl Injector {
         let node = self.id_at(replica).await?;
         self.retry(|| self.run_command("drain", node, &[])).await?;
         drop(process);
-        self.until_reported(replica, |report| report.state == "drained").await?;
+        self.wait_for_node_report(replica, |report| report.state == "drained").await?;
         sleep(lasts).await;
         // If a cancellation succeeded but its response was lost, repeating it is refused. So judge success by the
         // node's state, not by the command's result.
         self.retry(|| async move {
             let cancelled = self.run_command("cancel", node, &[]).await;
-            if is_settled(&self.own_report(replica).await?) { Ok(()) } else { cancelled }
+            if is_settled(&self.query_node_membership_state(replica).await?) { Ok(()) } else { cancelled }
         })
         .await?;
-        self.until_reported(replica, is_settled).await?;
-        self.until_ready(replica).await
+        self.wait_for_node_report(replica, is_settled).await?;
+        self.wait_until_node_ready(replica).await
     }
 
     /// Deletes a node's data directory, and lets the node join again under its id.
     pub(super) async fn replace_lost_disk(&self, replica: Replica, chance: &mut SmallRng) -> anyhow::Result<()> {
-        let before = self.retry(|| self.own_report(replica)).await?;
+        let before = self.retry(|| self.query_node_membership_state(replica)).await?;
         self.with_node(replica, Node::wipe).await?;
         self.retry(|| self.run_command("replace", before.node, WITHOUT_MEDIA)).await?;
         with_cluster(&self.cluster, move |cluster| cluster.start_joining(replica, before.node)).await?;
-        self.until_rejoined(replica, before.generation, chance).await
+        self.wait_until_rejoined(replica, before.generation, chance).await
     }
 
     /// Kills a node, and starts it with another address for its peers.
     pub(super) async fn move_to_new_address(&self, replica: Replica) -> anyhow::Result<()> {
         self.with_node(replica, Node::restart_on_new_port).await?;
-        self.until_ready(replica).await
+        self.wait_until_node_ready(replica).await
     }
 
     /// Waits until a node that has lost its replicas has rejoined the cluster and is a voter again. `generation` is the
     /// generation number of the lost replicas; the new ones have a higher number.
-    pub(super) async fn until_rejoined(
+    pub(super) async fn wait_until_rejoined(
         &self,
         replica: Replica,
         generation: u32,
@@ -106,23 +106,23 @@ impl Injector {
         if self.wait_for_time_to_kill(chance).await {
             self.with_node(replica, Node::restart).await?;
         }
-        self.until_ready(replica).await?;
-        self.until_reported(replica, |report| report.generation > generation && is_settled(report)).await
+        self.wait_until_node_ready(replica).await?;
+        self.wait_for_node_report(replica, |report| report.generation > generation && is_settled(report)).await
     }
 
     /// Starts a new node to replace the one at position `replica` in the test cluster. Once the new node is ready,
     /// redirects the old node's clients to it.
-    async fn add_successor(&self, replica: Replica, chance: &mut SmallRng) -> anyhow::Result<()> {
+    async fn start_replacement_node(&self, replica: Replica, chance: &mut SmallRng) -> anyhow::Result<()> {
         with_cluster(&self.cluster, move |cluster| cluster.start_successor(replica)).await?;
         if self.wait_for_time_to_kill(chance).await {
             self.with_node(replica, Node::restart).await?;
         }
-        self.until_ready(replica).await?;
+        self.wait_until_node_ready(replica).await?;
         with_cluster(&self.cluster, move |cluster| cluster.redirect_clients(replica)).await
     }
 
     /// Waits until the node on the spare machine has exited by itself, and checks that it has deleted its replicas.
-    async fn see_leaver_exit(&self, chance: &mut SmallRng) -> anyhow::Result<()> {
+    async fn wait_for_removed_node_exit(&self, chance: &mut SmallRng) -> anyhow::Result<()> {
         let is_restarted = self.wait_for_time_to_kill(chance).await;
         if is_restarted {
             with_cluster(&self.cluster, |cluster| cluster.spare()?.restart()).await?;

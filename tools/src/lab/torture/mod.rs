@@ -215,15 +215,15 @@ impl Args {
         let plan_options = self.plan_options(seed);
         if let Some(text) = &self.schedule {
             let plan = schedule::parse(text, &plan_options).map_err(|why| Failure::Usage(format!("{why:#}")))?;
-            self.check_support(&plan.iter().map(|injection| injection.kind).collect::<Vec<_>>())?;
+            self.check_faults_supported(&plan.iter().map(|injection| injection.kind).collect::<Vec<_>>())?;
             return Ok(plan);
         }
-        self.check_support(&plan_options.kinds)?;
+        self.check_faults_supported(&plan_options.kinds)?;
         plan::plan(&plan_options).map_err(|why| Failure::Usage(why.to_string()))
     }
 
     /// Checks that this machine and the server binary support these faults.
-    fn check_support(&self, kinds: &[FaultKind]) -> Result<(), Failure> {
+    fn check_faults_supported(&self, kinds: &[FaultKind]) -> Result<(), Failure> {
         if let Some(kind) = kinds.iter().find(|kind| kind.is_procedure() && self.server_binary.is_some()) {
             return Err(Failure::Usage(format!("the fault {} cannot be used with --server-binary", kind.name())));
         }

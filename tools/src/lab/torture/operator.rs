@@ -66,7 +66,7 @@ impl Injector {
     }
 
     /// Asks a node which state the cluster map records for that node.
-    pub(super) async fn own_report(&self, replica: Replica) -> anyhow::Result<NodeChange> {
+    pub(super) async fn query_node_membership_state(&self, replica: Replica) -> anyhow::Result<NodeChange> {
         let (id, server) = self.with_node(replica, |node| Ok((node.id(), node.listen()))).await?;
         let data_dir = with_cluster(&self.cluster, |cluster| Ok(cluster.data_dir())).await?;
         let asked = async {
@@ -79,14 +79,14 @@ impl Injector {
     }
 
     /// Waits until the state that a node reports for itself satisfies `is_reached`.
-    pub(super) async fn until_reported(
+    pub(super) async fn wait_for_node_report(
         &self,
         replica: Replica,
         is_reached: impl Fn(&NodeChange) -> bool,
     ) -> anyhow::Result<()> {
         let is_reached = &is_reached;
         self.retry(|| async move {
-            let report = self.own_report(replica).await?;
+            let report = self.query_node_membership_state(replica).await?;
             ensure!(is_reached(&report), "the membership change has not reached the expected stage: {report:?}");
             Ok(())
         })
@@ -94,7 +94,7 @@ impl Injector {
     }
 
     /// Waits until a node accepts clients.
-    pub(super) async fn until_ready(&self, replica: Replica) -> anyhow::Result<()> {
+    pub(super) async fn wait_until_node_ready(&self, replica: Replica) -> anyhow::Result<()> {
         self.retry(|| self.with_node(replica, |node| node.ensure_ready())).await
     }
 }

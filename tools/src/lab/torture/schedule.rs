@@ -38,7 +38,7 @@ fn parse_entry(text: &str, plan_options: &PlanOptions) -> anyhow::Result<Injecti
         ("pause", false) => FaultKind::Pause,
         ("pause", true) => FaultKind::PauseGateway,
         ("partition", false) => FaultKind::Partition,
-        (name, is_gateway) => procedure_named(name)
+        (name, is_gateway) => multi_step_fault_by_name(name)
             .filter(|_| !is_gateway)
             .context("the fault must be kill, pause, or (for a node) partition, a disk fault or a membership change")?,
     };
@@ -54,7 +54,7 @@ fn parse_entry(text: &str, plan_options: &PlanOptions) -> anyhow::Result<Injecti
     Ok(Injection { at, replica, kind, lasts, cuts })
 }
 
-fn procedure_named(name: &str) -> Option<FaultKind> {
+fn multi_step_fault_by_name(name: &str) -> Option<FaultKind> {
     let sick_disks = [FaultKind::SlowDisk, FaultKind::FullDisk];
     FaultKind::MEMBERSHIP.into_iter().chain(FaultKind::CORRUPTION).chain(sick_disks).find(|kind| kind.name() == name)
 }

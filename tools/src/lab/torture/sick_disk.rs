@@ -18,21 +18,21 @@ impl Injector {
     /// Delays a node's fsync calls for at least `lasts`.
     pub(super) async fn slow_down_disk(&self, replica: Replica, lasts: Duration) -> anyhow::Result<()> {
         self.with_node(replica, Node::delay_syncs).await?;
-        self.keep_sick(replica, lasts, SLOW_DISK_GAUGE, |_| Ok(())).await?;
+        self.sustain_disk_fault(replica, lasts, SLOW_DISK_GAUGE, |_| Ok(())).await?;
         self.with_node(replica, Node::detach_strace).await?;
         self.retry(|| self.with_node(replica, |node| node.ensure_gauge(SLOW_DISK_GAUGE, 0.0))).await
     }
 
     /// Keeps a node's disk full for at least `lasts`.
     pub(super) async fn fill_disk(&self, replica: Replica, lasts: Duration) -> anyhow::Result<()> {
-        self.keep_sick(replica, lasts, FULL_DISK_GAUGE, |node| node.disk_image()?.fill()).await?;
+        self.sustain_disk_fault(replica, lasts, FULL_DISK_GAUGE, |node| node.disk_image()?.fill()).await?;
         self.with_node(replica, |node| node.disk_image()?.free()).await?;
         self.retry(|| self.with_node(replica, |node| node.ensure_gauge(FULL_DISK_GAUGE, 0.0))).await
     }
 
     /// Keeps a disk fault active by calling `renew` repeatedly. Returns once the time `lasts` has passed and the node
     /// has reacted, by setting the metric `gauge` and giving up its leaderships.
-    async fn keep_sick(
+    async fn sustain_disk_fault(
         &self,
         replica: Replica,
         lasts: Duration,

@@ -204,7 +204,7 @@ impl Sender {
         let conversations: Vec<ConversationId> = messages.iter().map(|m| m.conversation).collect();
         let held_back = |c: &ConversationId| failed.get(c).filter(|fault| !fault.retry_after.is_zero()).cloned();
         let held: Vec<Option<RequestError>> = conversations.iter().map(held_back).collect();
-        let (messages, hashes) = (without_failed(messages, &held), without_failed(hashes, &held));
+        let (messages, hashes) = (drop_failed_items(messages, &held), drop_failed_items(hashes, &held));
         let merge = move |outcomes: Vec<SendOutcome>| {
             let mut outcomes = outcomes.into_iter();
             let all = conversations.iter().zip(held).map(|(conversation, held)| match held {
@@ -276,7 +276,7 @@ fn conversation_rate_limit_error() -> RequestError {
 
 /// Drops the items that failed: item `i` of `all` is dropped if `held[i]` is an error. An empty `all` gives an empty
 /// result.
-fn without_failed<T>(all: Vec<T>, held: &[Option<RequestError>]) -> Vec<T> {
+fn drop_failed_items<T>(all: Vec<T>, held: &[Option<RequestError>]) -> Vec<T> {
     all.into_iter().zip(held).filter(|(_, held)| held.is_none()).map(|(one, _)| one).collect()
 }
 

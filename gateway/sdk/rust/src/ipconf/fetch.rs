@@ -5,7 +5,7 @@ use reqwest::{Client, Response, Url};
 use rustls::RootCertStore;
 use serde::Deserialize;
 
-use super::race::first_success;
+use super::race::race_attempts_until_success;
 use super::{ListedGateway, unreachable};
 use crate::{Error, Options, Tls};
 
@@ -20,10 +20,13 @@ struct GatewayList {
 
 /// Returns the first non-empty gateway list that any URL provides. If there is none, returns the error from the first
 /// URL.
-pub(super) async fn fetch_from_any(urls: Vec<Url>, options: &Options) -> Result<Vec<ListedGateway>, String> {
+pub(super) async fn fetch_gateway_list_from_any_url(
+    urls: Vec<Url>,
+    options: &Options,
+) -> Result<Vec<ListedGateway>, String> {
     let http = http_client(options)?;
     let attempts = urls.into_iter().map(|url| fetch(http.clone(), url).boxed()).collect();
-    first_success(attempts).await.map_err(|error| match error {
+    race_attempts_until_success(attempts).await.map_err(|error| match error {
         Some(Error::Unreachable { reason, .. }) => reason,
         _ => "no URL answered".into(),
     })

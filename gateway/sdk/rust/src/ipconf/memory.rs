@@ -32,7 +32,7 @@ static MEMORY: Mutex<Memory> = Mutex::new(Memory { lists: BTreeMap::new(), file:
 /// The file decides where tokens are sent, so it belongs in a directory that other users cannot write to.
 pub fn remember_in(file: &Path) {
     let mut memory = MEMORY.lock();
-    let mut lists = read_lists(file).unwrap_or_default();
+    let mut lists = read_gateway_list_cache(file).unwrap_or_default();
     lists.append(&mut memory.lists);
     *memory = Memory { lists, file: Some(file.to_owned()) };
 }
@@ -43,7 +43,7 @@ pub(super) fn recall(server: &str) -> Vec<ListedGateway> {
 }
 
 /// Replaces the remembered list of gateways for `server`.
-pub(super) fn remember(server: &str, gateways: &[ListedGateway]) {
+pub(super) fn cache_gateway_list(server: &str, gateways: &[ListedGateway]) {
     let mut memory = MEMORY.lock();
     let previous = memory.lists.remove(server).unwrap_or_default();
     while memory.lists.len() >= SERVERS_MAX {
@@ -53,7 +53,7 @@ pub(super) fn remember(server: &str, gateways: &[ListedGateway]) {
     if let Some(file) = &memory.file
         && addresses(&previous) != addresses(gateways)
     {
-        let _ = write_lists(file, &memory.lists);
+        let _ = write_gateway_list_cache(file, &memory.lists);
     }
 }
 
@@ -61,12 +61,12 @@ fn addresses(gateways: &[ListedGateway]) -> BTreeSet<(&str, &str)> {
     gateways.iter().map(|gateway| (gateway.tcp.as_str(), gateway.websocket.as_str())).collect()
 }
 
-fn read_lists(file: &Path) -> io::Result<ListsByServer> {
+fn read_gateway_list_cache(file: &Path) -> io::Result<ListsByServer> {
     Ok(serde_json::from_reader(BufReader::new(File::open(file)?.take(FILE_BYTES_MAX)))?)
 }
 
 /// Replaces the file atomically, because several processes may share it.
-fn write_lists(file: &Path, lists: &ListsByServer) -> io::Result<()> {
+fn write_gateway_list_cache(file: &Path, lists: &ListsByServer) -> io::Result<()> {
     let temporary = file.with_extension(format!("{}.tmp", std::process::id()));
     let written = fs::write(&temporary, serde_json::to_vec(lists)?).and_then(|()| fs::rename(&temporary, file));
     written.inspect_err(|_| drop(fs::remove_file(&temporary)))

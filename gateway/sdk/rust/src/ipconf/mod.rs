@@ -20,7 +20,7 @@ use futures::future::BoxFuture;
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
-use self::race::first_success;
+use self::race::race_attempts_until_success;
 use crate::{Connection, Error, Options, Pushes, Tls};
 
 pub use memory::remember_in;
@@ -49,7 +49,7 @@ pub fn is_url(server: &str) -> bool {
 /// server responds.
 pub async fn list_gateways(server: &str, options: &Options) -> Result<Vec<ListedGateway>, Error> {
     let urls = parse_urls(server)?;
-    current_or_remembered(server, urls.clone(), &with_required_tls(&urls, options.clone())?).await
+    fetch_gateways_or_use_cached(server, urls.clone(), &with_required_tls(&urls, options.clone())?).await
 }
 
 /// Connects to the first of the gateways of `server` that answers. The future is boxed, so that its code is not compiled
@@ -62,13 +62,13 @@ async fn connect_to_listed_gateway(server: &str, options: Options) -> Result<(Co
     let urls = parse_urls(server)?;
     let options = with_required_tls(&urls, options)?;
     let mut attempts = Vec::new();
-    for gateway in current_or_remembered(server, urls, &options).await? {
+    for gateway in fetch_gateways_or_use_cached(server, urls, &options).await? {
         if !gateway.tcp.is_empty() {
             attempts.push(connect_and_ping(gateway.tcp, options.clone()).boxed());
         }
     }
     let none_listed = || unreachable(server, "no listed gateway advertises a TCP address");
-    first_success(attempts).await.map_err(|error| error.unwrap_or_else(none_listed))
+    race_attempts_until_success(attempts).await.map_err(|error| error.unwrap_or_else(none_listed))
 }
 
 /// Connects to one gateway. The ping is needed because the kernel accepts connections even for a frozen process.
@@ -78,7 +78,7 @@ async fn connect_and_ping(address: String, options: Options) -> Result<(Connecti
     Ok((connection, pushes))
 }
 
-async fn current_or_remembered(
+async fn fetch_gateways_or_use_cached(
     server: &str,
     mut urls: Vec<Url>,
     options: &Options,
@@ -86,9 +86,9 @@ async fn current_or_remembered(
     let remembered = memory::recall(server);
     let of_gateways: Vec<Url> = remembered.iter().filter_map(|gateway| ipconf_url_of(gateway, urls.first()?)).collect();
     urls.extend(of_gateways);
-    match fetch::fetch_from_any(urls, options).await {
+    match fetch::fetch_gateway_list_from_any_url(urls, options).await {
         Ok(gateways) => {
-            memory::remember(server, &gateways);
+            memory::cache_gateway_list(server, &gateways);
             Ok(gateways)
         }
         Err(reason) if remembered.is_empty() => Err(unreachable(server, reason)),

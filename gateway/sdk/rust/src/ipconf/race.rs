@@ -18,7 +18,7 @@ const HEAD_START: Duration = Duration::from_millis(250);
 /// Races the attempts and returns the first success. They start in order: the next one starts when an earlier one
 /// fails, or after [`HEAD_START`]. If all fail, returns the earliest attempt's error that is retryable, or else the
 /// first attempt's error. Returns `Err(None)` if there are no attempts.
-pub(super) async fn first_success<T: Send + 'static>(
+pub(super) async fn race_attempts_until_success<T: Send + 'static>(
     attempts: Vec<BoxFuture<'static, Result<T, Error>>>,
 ) -> Result<T, Option<Error>> {
     let (mut waiting, mut running) = (attempts.into_iter().enumerate(), FuturesUnordered::new());
@@ -50,10 +50,16 @@ mod tests {
     async fn the_first_attempt_wins_unless_it_fails_or_is_slow() {
         let succeeds = |value: u8| ready(Ok::<u8, Error>(value)).boxed();
         let fails = |error: Error| ready(Err::<u8, Error>(error)).boxed();
-        assert_eq!(first_success(vec![succeeds(1), succeeds(2)]).await, Ok(1));
-        assert_eq!(first_success(vec![fails(Error::SpeaksTls), pending().boxed(), succeeds(3)]).await, Ok(3));
+        assert_eq!(race_attempts_until_success(vec![succeeds(1), succeeds(2)]).await, Ok(1));
+        assert_eq!(
+            race_attempts_until_success(vec![fails(Error::SpeaksTls), pending().boxed(), succeeds(3)]).await,
+            Ok(3)
+        );
         let lost = Error::Closed { reason: "reset".into() };
-        assert_eq!(first_success(vec![fails(Error::SpeaksTls), fails(lost.clone())]).await, Err(Some(lost)));
-        assert_eq!(first_success::<u8>(Vec::new()).await, Err(None));
+        assert_eq!(
+            race_attempts_until_success(vec![fails(Error::SpeaksTls), fails(lost.clone())]).await,
+            Err(Some(lost))
+        );
+        assert_eq!(race_attempts_until_success::<u8>(Vec::new()).await, Err(None));
     }
 }

@@ -12,7 +12,7 @@ use sequencer::state::PushToken;
 use crate::auth::Role;
 use crate::backend::Caller;
 use crate::backend::handlers::cluster::query_peers;
-use crate::backend::handlers::{Answer, refresh_account};
+use crate::backend::handlers::{Answer, wait_for_account_read_barrier};
 use crate::backend::local::LocalCore;
 use crate::wire::body::{encode, parse};
 use crate::wire::operation::Operation;
@@ -25,7 +25,7 @@ pub(crate) async fn list(core: &LocalCore, caller: Caller, body: Bytes) -> Answe
     for device in &mut devices {
         device.this_one = device.connection == caller.connection.0;
     }
-    refresh_account(core, user).await?;
+    wait_for_account_read_barrier(core, user).await?;
     let woken = core.services().devices.list(user).await?.into_iter().map(to_push_device).collect();
     Ok(encode(&proto::DeviceList { devices, woken }))
 }

@@ -11,7 +11,7 @@ use logstore::id::{TimeMs, UserId};
 use sequencer::Sessions;
 use sequencer::state::AccountStatus;
 
-use super::{Answer, refresh_account};
+use super::{Answer, wait_for_account_read_barrier};
 use crate::auth::Role;
 use crate::backend::local::LocalCore;
 use crate::backend::{Caller, SESSION_CHECK_BODY};
@@ -60,7 +60,7 @@ pub(super) async fn sign_out(core: &LocalCore, caller: Caller, body: Bytes) -> A
 
 pub(super) async fn sessions(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     if body != SESSION_CHECK_BODY {
-        refresh_account(core, caller.user).await?;
+        wait_for_account_read_barrier(core, caller.user).await?;
     }
     let open = core.services().accounts.sessions(caller.user, caller.session, caller.sign_outs).await?;
     let session = |(session, expires): (u64, TimeMs)| proto::Session {

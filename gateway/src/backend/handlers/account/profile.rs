@@ -7,7 +7,7 @@ use logstore::id::UserId;
 use sequencer::state::Profile;
 
 use crate::backend::Caller;
-use crate::backend::handlers::{Answer, refresh_account};
+use crate::backend::handlers::{Answer, wait_for_account_read_barrier};
 use crate::backend::local::LocalCore;
 use crate::wire::body::{encode, parse};
 use crate::wire::{convert, proto};
@@ -24,7 +24,7 @@ pub(crate) async fn profiles(core: &LocalCore, caller: Caller, body: Bytes) -> A
     let named = core.services().accounts.find_names(&request.names).await?;
     let users: Vec<UserId> = named.into_iter().map(|(user, _)| user).chain(convert::users(request.ids)).collect();
     if users.contains(&caller.user) {
-        refresh_account(core, caller.user).await?;
+        wait_for_account_read_barrier(core, caller.user).await?;
     }
     core.services().catch_up_on(&users).await;
     let cards = core.services().relations.cards(&users).await?;

@@ -35,12 +35,14 @@ pub(super) async fn disposition(
             Code::BadField,
             "either name a node to take over the media files, or give them up, but not both",
         )),
-        (Some(heir), false) => require_copies(core, node, heir).await.map(|()| MediaDisposition::Heir(heir)),
+        (Some(heir), false) => {
+            require_media_copied_to_node(core, node, heir).await.map(|()| MediaDisposition::Heir(heir))
+        }
         (None, true) => Ok(MediaDisposition::GivenUp),
         // All nodes use the same kind of media store. This node has no local media directory, so the node being removed
         // has none either, and need not be asked.
         (None, false) if core.local_media.is_none() => Ok(MediaDisposition::NoFiles),
-        (None, false) => match stored_on(core, node, Vec::new()).await {
+        (None, false) => match media_stored_on_node(core, node, Vec::new()).await {
             Some(sample) if sample.is_empty() => Ok(MediaDisposition::NoFiles),
             _ => Ok(MediaDisposition::Undecided),
         },
@@ -65,7 +67,7 @@ pub(super) async fn require_no_more_uploads(
     };
     let has_caught_up = |other: NodeId| other != node && state(other).is_some_and(|state| state != NodeState::Joining);
     let waits_in_service = state(node) == Some(NodeState::Active) && !replacement.is_some_and(has_caught_up);
-    if !covers_only_present_files || !waits_in_service || stored_on(core, node, Vec::new()).await.is_none() {
+    if !covers_only_present_files || !waits_in_service || media_stored_on_node(core, node, Vec::new()).await.is_none() {
         return Ok(());
     }
     let what = format!(
@@ -78,13 +80,13 @@ pub(super) async fn require_no_more_uploads(
 
 /// Fails if `heir`, the node that takes over the media files, lacks any file in a sample of `node`'s files. No sample
 /// can be taken from a node that does not answer.
-async fn require_copies(core: &LocalCore, node: NodeId, heir: NodeId) -> Result<(), RequestError> {
-    let Some(sample) = stored_on(core, node, Vec::new()).await.filter(|sample| !sample.is_empty()) else {
+async fn require_media_copied_to_node(core: &LocalCore, node: NodeId, heir: NodeId) -> Result<(), RequestError> {
+    let Some(sample) = media_stored_on_node(core, node, Vec::new()).await.filter(|sample| !sample.is_empty()) else {
         return Ok(());
     };
     // If the node that is to take over the files (the heir) does not answer, skip this check. The cluster then refuses
     // the change anyway.
-    let Some(copied) = stored_on(core, heir, sample.clone()).await else { return Ok(()) };
+    let Some(copied) = media_stored_on_node(core, heir, sample.clone()).await else { return Ok(()) };
     let Some(missing) = sample.iter().find(|media| !copied.contains(media)) else { return Ok(()) };
     let what = format!(
         "node {heir} lacks media files of node {node}, such as {missing:016x}: copy the contents of that node's \
@@ -95,9 +97,9 @@ async fn require_copies(core: &LocalCore, node: NodeId, heir: NodeId) -> Result<
 
 /// Returns the ids in `media` whose files the node stores, or a sample of the node's files if `media` is empty. Returns
 /// `None` if the node does not answer.
-async fn stored_on(core: &LocalCore, node: NodeId, media: Vec<u64>) -> Option<Vec<u64>> {
+async fn media_stored_on_node(core: &LocalCore, node: NodeId, media: Vec<u64>) -> Option<Vec<u64>> {
     if node == core.about().node() {
-        return stored_here(core, media).await.ok();
+        return media_stored_locally(core, media).await.ok();
     }
     let question = StoredMedia { media };
     let answer = request_from_node::<StoredMedia>(core, node, Operation::RemoveNode, &question);
@@ -106,13 +108,13 @@ async fn stored_on(core: &LocalCore, node: NodeId, media: Vec<u64>) -> Option<Ve
 
 /// Answers another node's query about the media files stored on this node.
 pub(crate) async fn stored_media_for_peer(core: &LocalCore, question: Bytes) -> Answer {
-    let media = stored_here(core, parse::<StoredMedia>(question)?.media).await;
+    let media = media_stored_locally(core, parse::<StoredMedia>(question)?.media).await;
     let failed =
         |error: std::io::Error| RequestError::new(Code::Internal, format!("cannot read the media files: {error}"));
     Ok(encode(&StoredMedia { media: media.map_err(failed)? }))
 }
 
-async fn stored_here(core: &LocalCore, mut media: Vec<u64>) -> std::io::Result<Vec<u64>> {
+async fn media_stored_locally(core: &LocalCore, mut media: Vec<u64>) -> std::io::Result<Vec<u64>> {
     let Some(directory) = core.local_media.as_ref().map(|store| store.directory.clone()) else { return Ok(Vec::new()) };
     run_blocking(move || {
         if media.is_empty() {

@@ -50,7 +50,7 @@ pub(crate) async fn cancel(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
 
 pub(crate) async fn progress(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let node = NodeId(parse::<proto::GetNodeChange>(body)?.node);
-    let map = core.sequencer().cluster_map().ok_or_else(|| refusal(why_no_map(core.sequencer())))?;
+    let map = core.sequencer().cluster_map().ok_or_else(|| refusal(missing_cluster_map_refusal(core.sequencer())))?;
     let report = describe_node(core, &map, node).ok_or_else(|| refusal(ChangeRefused::UnknownNode(node)))?;
     Ok(encode(&report))
 }
@@ -93,7 +93,7 @@ fn encode_progress(progress: &ChangeProgress, map: Option<&ClusterMap>) -> proto
     }
 }
 
-fn why_no_map(sequencer: &Sequencer) -> ChangeRefused {
+fn missing_cluster_map_refusal(sequencer: &Sequencer) -> ChangeRefused {
     match () {
         () if sequencer.nodes().is_empty() => ChangeRefused::NotACluster,
         () if sequencer.level() < Level::FIFTH => ChangeRefused::NeedsUpgrade,

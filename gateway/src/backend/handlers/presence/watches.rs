@@ -44,19 +44,19 @@ fn reachable_nodes(core: &LocalCore) -> Vec<NodeId> {
 async fn send_missed_presence_changes(core: &LocalCore) -> Option<()> {
     let watched = core.tails().presences().watches().all();
     for some in watched.chunks(USERS_PER_REQUEST) {
-        let known = confirmed_presence(core, some).await?;
+        let known = presence_if_all_nodes_respond(core, some).await?;
         let untold = core.tails().presences().watches().untold(&known);
         if !untold.is_empty() {
             // Query the changed users again before notifying. Their presence may have changed since the first query,
             // and sending the older value could overwrite a newer one that watchers already have.
-            notify_local_watchers(core, &confirmed_presence(core, &untold).await?).await;
+            notify_local_watchers(core, &presence_if_all_nodes_respond(core, &untold).await?).await;
         }
     }
     Some(())
 }
 
 /// Queries these users' presence on all nodes. Returns `None` if a reachable node did not respond in time.
-async fn confirmed_presence(core: &LocalCore, users: &[UserId]) -> Option<Vec<Presence>> {
+async fn presence_if_all_nodes_respond(core: &LocalCore, users: &[UserId]) -> Option<Vec<Presence>> {
     let (known, answers) = merged_presence(core, users).await;
     (answers >= reachable_nodes(core).len()).then_some(known)
 }

@@ -54,7 +54,7 @@ const NAME_CHARS_MAX: usize = 128;
 const BUSY_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Whether an operation makes a core node hash a password.
-pub(crate) fn hashes_password(operation: Operation) -> bool {
+pub(crate) fn requires_password_hashing(operation: Operation) -> bool {
     matches!(operation, Operation::Login | Operation::Register | Operation::ChangePassword | Operation::DeleteAccount)
 }
 
@@ -166,7 +166,7 @@ impl PasswordAttempt {
         operation: Operation,
         body: &Bytes,
     ) -> Result<Option<PasswordAttempt>, RequestError> {
-        if !hashes_password(operation) || caller.role == Role::Admin {
+        if !requires_password_hashing(operation) || caller.role == Role::Admin {
             return Ok(None);
         }
         let (gate, now) = (&client.limiter.passwords, Instant::now());
@@ -289,7 +289,9 @@ impl PasswordAttempt {
         let (address, operation) = (&self.client.address, self.operation.name());
         metrics::counter!("skein_login_failures_total").increment(1);
         let account = self.is_guessing_one_account(now).then_some(&self.account_name);
-        if (account.is_some() || self.is_guessing_across_accounts(now)) && self.client.limiter.may_log(address, now) {
+        if (account.is_some() || self.is_guessing_across_accounts(now))
+            && self.client.limiter.log_rate_allows_address(address, now)
+        {
             let account = account.map(tracing::field::debug);
             tracing::warn!(address = %address.ip, account, operation, "repeated failed login attempts");
         }

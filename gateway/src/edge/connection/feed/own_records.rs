@@ -72,7 +72,7 @@ impl UnacknowledgedOwnRecords {
     /// log index processed for that shard.
     pub(super) fn max_cursor_position(&self, slot: usize, taken: LogIndex) -> LogIndex {
         let waits = self.shards.iter().find(|shard| shard.slot == slot);
-        waits.map_or(taken, |shard| taken.min(shard.cursor_limit()))
+        waits.map_or(taken, |shard| taken.min(shard.max_sync_cursor_index()))
     }
 
     /// Like `max_cursor_position`, but call it when the position is about to be written to the client. If a pending
@@ -93,7 +93,7 @@ impl UnacknowledgedOwnRecords {
         self.shards.retain_mut(|shard| {
             let (freed, waits) = shard.release_records_of_answered_sends(oldest);
             if freed && shard.owes_step {
-                owed(shard.slot, waits.then(|| shard.cursor_limit()));
+                owed(shard.slot, waits.then(|| shard.max_sync_cursor_index()));
             }
             waits
         });
@@ -104,7 +104,7 @@ impl UnacknowledgedOwnRecords {
     /// held.
     pub(super) fn handle_unknown_send_outcome(&mut self, number: SendNumber) -> Vec<(usize, LogIndex)> {
         self.remove_unanswered_send(number);
-        self.shards.drain(..).map(|shard| (shard.slot, shard.cursor_limit())).collect()
+        self.shards.drain(..).map(|shard| (shard.slot, shard.max_sync_cursor_index())).collect()
     }
 
     fn remove_unanswered_send(&mut self, number: SendNumber) {
@@ -117,7 +117,7 @@ impl UnacknowledgedOwnRecords {
 impl UnackedShardRecords {
     /// The highest log index that the client's sync cursor may reach: just before the first record that is waiting for
     /// its send response.
-    fn cursor_limit(&self) -> LogIndex {
+    fn max_sync_cursor_index(&self) -> LogIndex {
         LogIndex(self.first.index.0.saturating_sub(1))
     }
 

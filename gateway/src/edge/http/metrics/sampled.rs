@@ -9,8 +9,8 @@ pub(crate) fn sample_gauges(status: &StatusPage) {
     let memory = match status {
         StatusPage::Gateway(gateway) => &gateway.memory,
         StatusPage::Node(node) => {
-            sample_shards(&node.shards);
-            sample_disk(&node.data_dir);
+            update_shard_count_gauges(&node.shards);
+            update_disk_space_gauges(&node.data_dir);
             &node.memory
         }
     };
@@ -19,7 +19,7 @@ pub(crate) fn sample_gauges(status: &StatusPage) {
     }
 }
 
-fn sample_shards(shards: &[ShardSummary]) {
+fn update_shard_count_gauges(shards: &[ShardSummary]) {
     let count = |is_counted: fn(&ShardSummary) -> bool| shards.iter().filter(|shard| is_counted(shard)).count() as f64;
     gauge!("skein_shards").set(shards.len() as f64);
     gauge!("skein_shards_led").set(count(|shard| shard.leading));
@@ -31,7 +31,7 @@ fn sample_shards(shards: &[ShardSummary]) {
     }
 }
 
-fn sample_disk(data_dir: &str) {
+fn update_disk_space_gauges(data_dir: &str) {
     let Ok(disk) = rustix::fs::statvfs(data_dir) else { return };
     gauge!("skein_disk_size_bytes").set(disk.f_blocks.saturating_mul(disk.f_frsize) as f64);
     gauge!("skein_disk_available_bytes").set(disk.f_bavail.saturating_mul(disk.f_frsize) as f64);

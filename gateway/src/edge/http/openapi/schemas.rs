@@ -44,10 +44,11 @@ enum Direction {
 impl Schemas {
     /// Uses the operation table to work out which message types appear in requests and which in responses.
     pub(super) fn new() -> Schemas {
-        let in_requests = collect_nested(Operation::requests().map(|it| schema::message(it.about().request)));
+        let in_requests =
+            collect_nested_message_names(Operation::requests().map(|it| schema::message(it.about().request)));
         let written = Operation::ALL.iter().map(|it| it.about()).map(|about| about.answer.unwrap_or(about.request));
         let others = schema::messages().filter(|message| !in_requests.contains(message.name()));
-        let in_responses = collect_nested(written.map(schema::message).chain(others));
+        let in_responses = collect_nested_message_names(written.map(schema::message).chain(others));
         Schemas { in_requests, in_responses }
     }
 
@@ -96,7 +97,7 @@ impl Schemas {
         if direction == Direction::Request {
             schema["additionalProperties"] = false.into();
         }
-        annotate(&mut schema, "description", schema::words(message.path()));
+        set_schema_key_unless_empty(&mut schema, "description", schema::words(message.path()));
         schema
     }
 
@@ -108,9 +109,9 @@ impl Schemas {
             (kind, None) => scalar_schema(&kind),
         };
         let mut schema = if field.is_list() { json!({"type": "array", "items": value}) } else { value };
-        annotate(&mut schema, "description", schema::words(field.path()));
+        set_schema_key_unless_empty(&mut schema, "description", schema::words(field.path()));
         if direction == Direction::Request {
-            annotate(&mut schema, "x-limit", limit_of(field).unwrap_or_default());
+            set_schema_key_unless_empty(&mut schema, "x-limit", limit_of(field).unwrap_or_default());
         }
         schema
     }
@@ -125,7 +126,7 @@ pub(super) fn json_content(schema: Json) -> Json {
 }
 
 /// Collects the names of these messages and of all messages nested in them.
-fn collect_nested(messages: impl Iterator<Item = MessageDescriptor>) -> BTreeSet<String> {
+fn collect_nested_message_names(messages: impl Iterator<Item = MessageDescriptor>) -> BTreeSet<String> {
     let (mut pending, mut names) = (Vec::from_iter(messages), BTreeSet::new());
     while let Some(message) = pending.pop() {
         if names.insert(message.name().to_owned()) {
@@ -173,7 +174,7 @@ fn scalar_schema(kind: &Kind) -> Json {
 }
 
 /// Sets `key` to `text` in a schema, unless the text is empty.
-fn annotate(schema: &mut Json, key: &str, text: &str) {
+fn set_schema_key_unless_empty(schema: &mut Json, key: &str, text: &str) {
     if !text.is_empty() {
         schema[key] = text.into();
     }

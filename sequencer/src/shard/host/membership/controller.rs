@@ -5,7 +5,7 @@
 
 use logstore::id::NodeId;
 
-use super::requests::advance_map;
+use super::requests::update_map_infallible;
 use super::{Membership, RETRY_DELAY};
 use crate::cluster::{ClusterMap, NodeState, lifecycle};
 use crate::runtime;
@@ -15,12 +15,12 @@ impl Membership {
     /// Advances the change in progress whenever this node leads the meta shard. Runs forever.
     pub(super) async fn control(&self, meta: &Shard) {
         loop {
-            let map = self.until_map(needs_controller).await;
+            let map = self.wait_for_cluster_map(has_pending_controller_step).await;
             if meta.leads() {
                 let down = self.draining_nodes_that_are_down(&map).await;
                 let advance = |map: &ClusterMap| lifecycle::advance(map, |node| down.contains(&node));
                 if advance(&map) != *map {
-                    advance_map(meta, advance).await;
+                    update_map_infallible(meta, advance).await;
                 }
             }
             runtime::sleep(RETRY_DELAY).await;
@@ -41,6 +41,6 @@ impl Membership {
 
 /// Whether the controller can advance the cluster map to its next stage now, or could do so if a draining node went
 /// down.
-fn needs_controller(map: &ClusterMap) -> bool {
+fn has_pending_controller_step(map: &ClusterMap) -> bool {
     lifecycle::advance(map, |_| true) != *map
 }

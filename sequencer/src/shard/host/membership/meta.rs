@@ -53,7 +53,7 @@ impl Membership {
     /// create the meta shard.
     pub(super) fn may_have_had_meta_replica(&self, opener: &ShardOpener) -> bool {
         let stored = opener.journal.shards();
-        stored.is_empty() || stored.contains(&ShardId::META) || self.knows_of_a_map()
+        stored.is_empty() || stored.contains(&ShardId::META) || self.is_cluster_map_known_to_exist()
     }
 
     /// Starts this node's replica of the meta shard (which stores the cluster map), once that shard exists or the
@@ -62,19 +62,19 @@ impl Membership {
         if may_have_lost_log && self.identity.peers.current().nodes.len() > 1 {
             opener.detect_lost_entries(ShardId::META).await?;
         }
-        if !opener.journal.shards().contains(&ShardId::META) && !self.knows_of_a_map() {
-            self.until_level_allows_meta_shard().await;
+        if !opener.journal.shards().contains(&ShardId::META) && !self.is_cluster_map_known_to_exist() {
+            self.wait_for_meta_shard_format_level().await;
         }
         let mut running = RunningTasks::default();
         let shard = opener.start_meta_shard(&mut running).await?;
         Ok(MetaReplica { shard, running })
     }
 
-    fn knows_of_a_map(&self) -> bool {
+    fn is_cluster_map_known_to_exist(&self) -> bool {
         self.identity.peers.current().version > 0
     }
 
-    async fn until_level_allows_meta_shard(&self) {
+    async fn wait_for_meta_shard_format_level(&self) {
         let first = &self.until(|| self.data_shards.get()).await[0];
         loop {
             let mut applied = pin!(first.core.applied_signal().notified());
@@ -91,16 +91,16 @@ impl Membership {
 
     /// Initializes the meta shard with the first cluster map, unless another node has done so. Returns once this
     /// replica has a cluster map.
-    pub(super) async fn found_map(&self, meta: &Shard) {
-        while applied_map(meta).is_none() && !self.knows_of_a_map() {
-            if let Err(error) = self.try_to_found_map(meta).await {
+    pub(super) async fn initialize_cluster_map(&self, meta: &Shard) {
+        while applied_map(meta).is_none() && !self.is_cluster_map_known_to_exist() {
+            if let Err(error) = self.try_initialize_cluster_map(meta).await {
                 tracing::debug!(%error, "cannot create the first cluster map in the meta shard yet; will retry");
             }
             runtime::sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn try_to_found_map(&self, meta: &Shard) -> Result<()> {
+    async fn try_initialize_cluster_map(&self, meta: &Shard) -> Result<()> {
         let shards = self.until(|| self.data_shards.get()).await;
         let founders = self.identity.peers.current();
         let (Some(group), Some(history), 0) =
@@ -120,11 +120,11 @@ impl Membership {
     }
 
     /// Publishes every cluster map that the local replica of the meta shard applies. Runs forever.
-    pub(super) async fn publish_maps(&self, meta: &Arc<Shard>) {
+    pub(super) async fn run_cluster_map_publish_loop(&self, meta: &Arc<Shard>) {
         loop {
             let mut applied = pin!(meta.core.applied_signal().notified());
             applied.as_mut().enable();
-            if let Some(map) = applied_map(meta).filter(|map| Some(map) != self.published_map().as_ref()) {
+            if let Some(map) = applied_map(meta).filter(|map| Some(map) != self.last_applied_cluster_map().as_ref()) {
                 self.identity.peers.adopt(peer_list(&map)).await;
                 metrics::gauge!("skein_moves_in_progress").set(map.moves_in_progress() as f64);
                 let _ = self.meta.set(meta.clone());

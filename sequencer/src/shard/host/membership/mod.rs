@@ -127,10 +127,10 @@ impl Membership {
     async fn serve(&self, meta: &Arc<Shard>) {
         let data_movers = async {
             let shards = self.until(|| self.data_shards.get()).await;
-            join_all(shards.iter().map(|shard| self.move_replicas(shard, meta))).await;
+            join_all(shards.iter().map(|shard| self.sync_raft_group_with_cluster_map(shard, meta))).await;
         };
-        let movers = join(self.move_replicas(meta, meta), data_movers);
-        let map = join(self.found_map(meta), self.publish_maps(meta));
+        let movers = join(self.sync_raft_group_with_cluster_map(meta, meta), data_movers);
+        let map = join(self.initialize_cluster_map(meta), self.run_cluster_map_publish_loop(meta));
         join4(map, self.report_own_state(meta), self.control(meta), movers).await;
     }
 
@@ -159,7 +159,7 @@ impl Membership {
     }
 
     /// The newest map that the local replica of the meta shard has applied.
-    pub(crate) fn published_map(&self) -> Option<Arc<ClusterMap>> {
+    pub(crate) fn last_applied_cluster_map(&self) -> Option<Arc<ClusterMap>> {
         self.map.borrow().clone()
     }
 
@@ -176,8 +176,8 @@ impl Membership {
     }
 
     /// Waits until a cluster map is published that satisfies the predicate `holds`.
-    async fn until_map(&self, holds: impl Fn(&ClusterMap) -> bool) -> Arc<ClusterMap> {
-        self.until(|| self.published_map().filter(|map| holds(map))).await
+    async fn wait_for_cluster_map(&self, holds: impl Fn(&ClusterMap) -> bool) -> Arc<ClusterMap> {
+        self.until(|| self.last_applied_cluster_map().filter(|map| holds(map))).await
     }
 }
 
@@ -193,7 +193,7 @@ impl Sequencer {
     /// The newest cluster map that this node has applied. `None` on a standalone node, below format level 5, and until
     /// this node's replica of the meta shard has applied a map.
     pub fn cluster_map(&self) -> Option<Arc<ClusterMap>> {
-        self.membership.as_ref()?.published_map()
+        self.membership.as_ref()?.last_applied_cluster_map()
     }
 
     /// Subscribes to [`Sequencer::cluster_map`]. On a standalone node the channel is closed.

@@ -32,27 +32,27 @@ use crate::{Command, MapStep, runtime};
 
 impl Membership {
     /// Keeps the Raft members and the leader of `shard` consistent with the cluster map. Runs forever.
-    pub(super) async fn move_replicas(&self, shard: &Shard, meta: &Shard) {
+    pub(super) async fn sync_raft_group_with_cluster_map(&self, shard: &Shard, meta: &Shard) {
         let Some(group) = &shard.group else { return };
-        join(self.steer_leadership(group), self.follow_plans(group, meta)).await;
+        join(self.sync_leader_policy_with_map(group), self.run_membership_change_loop(group, meta)).await;
     }
 
     /// Tells the replica which nodes should and should not lead. The Raft ticker then performs any leadership
     /// transfers.
-    async fn steer_leadership(&self, group: &Group) {
+    async fn sync_leader_policy_with_map(&self, group: &Group) {
         let mut version = 0;
         loop {
-            let map = self.until_map(|map| map.version() != version).await;
+            let map = self.wait_for_cluster_map(|map| map.version() != version).await;
             version = map.version();
             group.set_excluded_leaders(placement::excluded_leaders(&map));
             group.set_preferred_leader(placement::preferred_leader(&map, group.shard()));
         }
     }
 
-    async fn follow_plans(&self, group: &Group, meta: &Shard) {
+    async fn run_membership_change_loop(&self, group: &Group, meta: &Shard) {
         loop {
-            self.until_map(|map| map.plan.is_pending(group.shard())).await;
-            match take_step(group, meta).await {
+            self.wait_for_cluster_map(|map| map.plan.is_pending(group.shard())).await;
+            match take_membership_change_step(group, meta).await {
                 Ok(true) => continue,
                 Ok(false) => {}
                 Err(error) => {
@@ -66,9 +66,9 @@ impl Membership {
 
 /// If this node leads the shard, makes the next change that brings the shard's Raft membership closer to the cluster's
 /// plan. Returns whether it changed the membership.
-async fn take_step(group: &Group, meta: &Shard) -> Result<bool, ChangeFailed> {
+async fn take_membership_change_step(group: &Group, meta: &Shard) -> Result<bool, ChangeFailed> {
     let view = group.membership();
-    if group.leading_term() != Some(view.term) {
+    if group.current_term_if_leader() != Some(view.term) {
         return Ok(false);
     }
     if view.is_joint() && view.is_committed {
@@ -87,7 +87,7 @@ async fn take_step(group: &Group, meta: &Shard) -> Result<bool, ChangeFailed> {
         }
         Move::SetVoters(_) | Move::Wait => return Ok(false),
         Move::Report => {
-            group.repeat_membership(&view).await?;
+            group.recommit_current_membership(&view).await?;
             // Losing the report is harmless: the shard stays listed as pending, so its leader reports again.
             let report = MapStep::Reached { shard: group.shard(), plan: map.plan.number };
             let _ = meta.execute(Command::Map(Box::new(report))).await;

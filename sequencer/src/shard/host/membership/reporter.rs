@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use super::requests::advance_map;
+use super::requests::update_map_infallible;
 use super::{Membership, RETRY_DELAY};
 use crate::cluster::{ClusterMap, NodeRecord, NodeState, lifecycle};
 use crate::runtime::{self, Instant};
@@ -20,27 +20,38 @@ impl Membership {
     pub(super) async fn report_own_state(&self, meta: &Arc<Shard>) {
         let shards = self.until(|| self.data_shards.get()).await;
         loop {
-            self.until_map(|map| self.own_record(map).is_some_and(|record| self.owes_report(record))).await;
+            self.wait_for_cluster_map(|map| {
+                self.own_record(map).is_some_and(|record| self.needs_to_report_own_state(record))
+            })
+            .await;
             let since = Instant::runtime_now();
-            while let Some(record) = self.published_map().and_then(|map| self.own_record(&map).cloned())
-                && self.owes_report(&record)
+            while let Some(record) = self.last_applied_cluster_map().and_then(|map| self.own_record(&map).cloned())
+                && self.needs_to_report_own_state(&record)
             {
-                self.report_if_ready(&record, since, shards, meta).await;
+                self.record_own_progress_in_cluster_map(&record, since, shards, meta).await;
                 runtime::sleep(RETRY_DELAY).await;
             }
         }
     }
 
-    async fn report_if_ready(&self, record: &NodeRecord, since: Instant, shards: &[Arc<Shard>], meta: &Shard) {
-        if let Some(address) = self.unrecorded_address(record) {
-            return advance_map(meta, |map| lifecycle::change_address(map, self.replica(), address)).await;
+    async fn record_own_progress_in_cluster_map(
+        &self,
+        record: &NodeRecord,
+        since: Instant,
+        shards: &[Arc<Shard>],
+        meta: &Shard,
+    ) {
+        if let Some(address) = self.new_address_missing_from_map(record) {
+            return update_map_infallible(meta, |map| lifecycle::change_address(map, self.replica(), address)).await;
         }
         let is_ready = match record.state {
             NodeState::Joining => has_caught_up(shards).await,
-            _ => !meta.leads() && !shards.iter().any(|shard| shard.leads()) && self.have_clients_moved(since),
+            _ => {
+                !meta.leads() && !shards.iter().any(|shard| shard.leads()) && self.are_clients_gone_or_timed_out(since)
+            }
         };
         if is_ready {
-            advance_map(meta, |map| lifecycle::report(map, self.replica(), record.state)).await;
+            update_map_infallible(meta, |map| lifecycle::report(map, self.replica(), record.state)).await;
         }
     }
 
@@ -50,15 +61,16 @@ impl Membership {
         map.node(self.node()).filter(|record| record.replica() == self.replica())
     }
 
-    fn owes_report(&self, record: &NodeRecord) -> bool {
-        matches!(record.state, NodeState::Joining | NodeState::Draining) || self.unrecorded_address(record).is_some()
+    fn needs_to_report_own_state(&self, record: &NodeRecord) -> bool {
+        matches!(record.state, NodeState::Joining | NodeState::Draining)
+            || self.new_address_missing_from_map(record).is_some()
     }
 
-    fn unrecorded_address(&self, record: &NodeRecord) -> Option<&str> {
+    fn new_address_missing_from_map(&self, record: &NodeRecord) -> Option<&str> {
         self.identity.new_address.as_deref().filter(|address| *address != record.address)
     }
 
-    fn have_clients_moved(&self, since: Instant) -> bool {
+    fn are_clients_gone_or_timed_out(&self, since: Instant) -> bool {
         self.clients.get().is_none_or(|count| count() == 0) || Instant::runtime_now() - since >= CLIENT_MOVE_TIMEOUT
     }
 }

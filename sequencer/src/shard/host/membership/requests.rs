@@ -50,14 +50,17 @@ impl Sequencer {
 
 impl Membership {
     /// Like [`Membership::admit`], for a handler that may outlive the node's shards.
-    pub(crate) async fn admit_while_running(membership: Weak<Self>, call: JoinCall) -> Result<Admission, JoinError> {
+    pub(crate) async fn admit_node_unless_stopped(
+        membership: Weak<Self>,
+        call: JoinCall,
+    ) -> Result<Admission, JoinError> {
         let membership = membership.upgrade().ok_or_else(|| JoinError::Unreachable("the node is stopping".into()))?;
         membership.admit(call).await
     }
 
     /// Answers a request to join the cluster.
     pub(crate) async fn admit(&self, call: JoinCall) -> Result<Admission, JoinError> {
-        if let Some(admission) = self.admit_late_founder(&call) {
+        if let Some(admission) = self.admit_returning_initial_node(&call) {
             return Ok(admission);
         }
         let meta = self.meta_shard_for_changes().await.map_err(join_error)?;
@@ -76,10 +79,10 @@ impl Membership {
 
     /// Answers a repeated join request from one of the cluster's initial nodes. Such a node asks for the node list
     /// again if it was down when the last node joined the new cluster.
-    fn admit_late_founder(&self, call: &JoinCall) -> Option<Admission> {
+    fn admit_returning_initial_node(&self, call: &JoinCall) -> Option<Admission> {
         let peers = self.identity.peers.current();
         let node = peers.nodes.iter().find(|peer| peer.key == call.request.key)?.node;
-        let is_founder = match self.published_map() {
+        let is_founder = match self.last_applied_cluster_map() {
             Some(map) => map.node(node).is_some_and(|record| record.generation == 0 && record.key == call.request.key),
             None => peers.version == 0,
         };
@@ -150,7 +153,7 @@ pub(super) async fn update_map<E>(
 
 /// Like [`update_map`], for an update `rule` that cannot refuse. A failure is not returned: the caller sees that the
 /// cluster map is unchanged.
-pub(super) async fn advance_map(meta: &Shard, rule: impl Fn(&ClusterMap) -> ClusterMap) {
+pub(super) async fn update_map_infallible(meta: &Shard, rule: impl Fn(&ClusterMap) -> ClusterMap) {
     update_map(meta, |map| Ok::<_, std::convert::Infallible>(rule(map))).await;
 }
 

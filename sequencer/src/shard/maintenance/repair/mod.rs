@@ -41,7 +41,7 @@ pub(super) use task::spawn_task;
 
 /// The state of one replica's repairs, shared by its readers and its repair task.
 #[derive(Default)]
-pub(crate) struct Repairs {
+pub(crate) struct ReplicaRepairState {
     /// Set when the repair task starts. Read-only recovery mode and offline tools have no such task.
     peers: OnceLock<MaintenancePeers>,
     /// The quarantined segments that the last attempt could not repair, by path.
@@ -75,7 +75,7 @@ enum RepairError {
     Local(String),
 }
 
-impl Repairs {
+impl ReplicaRepairState {
     /// Tells the repair task that a segment has been quarantined, or that a reader needs a block from a peer.
     pub(crate) fn wake(&self) {
         self.signal.notify_one();

@@ -159,13 +159,13 @@ impl StartupRepair<'_> {
         let manifest = match ours.zip(corrupt) {
             Some((ours, corrupt)) => match find_replacement(ours, corrupt, theirs) {
                 Replacement::Segment(info) => ours.merged(info.clone()).ok(),
-                Replacement::Ahead => ours.brought_to(theirs).ok().and_then(flagged_as_installed),
+                Replacement::Ahead => ours.brought_to(theirs).ok().and_then(flag_as_installed_from_peer),
                 Replacement::Behind => return Err(RepairError::PeerBehind(node)),
             },
-            None if last_sealed(theirs).index < self.purged().map_or(LogIndex(0), |id| id.index) => {
+            None if last_sealed_log_id(theirs).index < self.purged().map_or(LogIndex(0), |id| id.index) => {
                 return Err(RepairError::PeerBehind(node));
             }
-            None => flagged_as_installed(theirs.clone()),
+            None => flag_as_installed_from_peer(theirs.clone()),
         };
         manifest.ok_or(RepairError::NoIntactCopy)
     }
@@ -183,7 +183,7 @@ impl StartupRepair<'_> {
                 self.download(info, peers).await?;
             }
         }
-        self.truncate_conflicting_entries(last_sealed(&manifest)).await?;
+        self.truncate_conflicting_entries(last_sealed_log_id(&manifest)).await?;
         let disk = self.fetcher.journal.disk().clone();
         self.fetcher.write(move || manifest.store(&*disk)).await
     }
@@ -235,13 +235,13 @@ fn entry_id(journal: &Journal, shard: ShardId, index: LogIndex) -> logstore::Res
     Ok(journal.read(shard, index..index.next(), usize::MAX)?.first().map(|entry| entry.id))
 }
 
-fn last_sealed(manifest: &Manifest) -> LogId {
+fn last_sealed_log_id(manifest: &Manifest) -> LogId {
     manifest.checkpoint().map(|checkpoint| checkpoint.seal).unwrap_or_default()
 }
 
 /// Marks the manifest as copied from another replica, which means that the local journal may end before the manifest's
 /// segments do.
-fn flagged_as_installed(manifest: Manifest) -> Option<Manifest> {
+fn flag_as_installed_from_peer(manifest: Manifest) -> Option<Manifest> {
     let Some(checkpoint) = manifest.checkpoint() else { return Some(manifest) };
     let state = Checkpoint::decode(&checkpoint.state)?.encode_as_installed_from_peer();
     manifest.with_checkpoint_state(Bytes::from(state)).ok()
@@ -266,7 +266,7 @@ pub(super) fn mark_for_verification(disk: &dyn Disk, info: &SegmentInfo) -> logs
 }
 
 /// Undoes [`mark_for_verification`].
-pub(super) fn unmark(disk: &dyn Disk, info: &SegmentInfo) -> logstore::Result<()> {
+pub(super) fn remove_verification_marker(disk: &dyn Disk, info: &SegmentInfo) -> logstore::Result<()> {
     let path = marker_path(info);
     match disk.remove(&path) {
         Err(source) if source.kind() != ErrorKind::NotFound => {

@@ -17,7 +17,7 @@ use logstore::{Arriving, Journal, Manifest, SegmentSet};
 
 use super::fetch::Fetcher;
 use super::plan::{Replacement, find_replacement};
-use super::{FailedRepair, RepairError, Repairs, count_repair, quarantined_segments, start};
+use super::{FailedRepair, RepairError, ReplicaRepairState, count_repair, quarantined_segments, start};
 use crate::runtime::{self, Instant, Task};
 use crate::shard::core::ShardCore;
 use crate::shard::maintenance::peers::MaintenancePeers;
@@ -48,18 +48,18 @@ pub(in crate::shard::maintenance) fn spawn_task(
     runtime::spawn(run(Arc::downgrade(core), repairs, fetcher))
 }
 
-async fn run(core: Weak<ShardCore>, repairs: Arc<Repairs>, fetcher: Fetcher) {
+async fn run(core: Weak<ShardCore>, repairs: Arc<ReplicaRepairState>, fetcher: Fetcher) {
     while !repairs.is_stopped() {
-        wait_for_signal(&repairs).await;
+        wait_for_repair_request_or_tick(&repairs).await;
         let Some(core) = core.upgrade() else { return };
         if !quarantined_segments(&core).is_empty() {
             let task = RepairTask { core, fetcher: fetcher.clone() };
-            select(pin!(task.repair_all()), pin!(task.supply_blocks())).await;
+            select(pin!(task.repair_all()), pin!(task.run_unreadable_block_fetch_loop())).await;
         }
     }
 }
 
-async fn wait_for_signal(repairs: &Repairs) {
+async fn wait_for_repair_request_or_tick(repairs: &ReplicaRepairState) {
     runtime::within(runtime::time_until_next_tick(POLL_INTERVAL), repairs.signal.notified()).await;
 }
 
@@ -150,7 +150,7 @@ impl RepairTask {
         let mut error =
             manifests.unreachable.first().copied().map_or(RepairError::NoIntactCopy, RepairError::Unreachable);
         for (node, theirs) in manifests.found {
-            match self.replace_from(segment, node, theirs).await {
+            match self.replace_segment_from_peer(segment, node, theirs).await {
                 Ok(()) => return Ok(node),
                 Err(failed) => error = error.max(failed),
             }
@@ -162,7 +162,12 @@ impl RepairTask {
         Err(error)
     }
 
-    async fn replace_from(&self, segment: &Arc<Segment>, node: NodeId, theirs: Manifest) -> Result<(), RepairError> {
+    async fn replace_segment_from_peer(
+        &self,
+        segment: &Arc<Segment>,
+        node: NodeId,
+        theirs: Manifest,
+    ) -> Result<(), RepairError> {
         let ours = self.core.rows().segments().manifest().clone();
         let copy = match find_replacement(&ours, segment.info(), &theirs) {
             Replacement::Segment(info) => self.fetcher.fetch(node, info).await?,
@@ -178,9 +183,10 @@ impl RepairTask {
         let pause = CompactionPause::begin(&self.core).await;
         let (core, corrupt, disk) = (self.core.clone(), corrupt.clone(), self.fetcher.journal.disk().clone());
         let published = self.fetcher.write(move || {
-            let published = publish_repaired_segment(&core, |set| choose_listed_file(set, &corrupt, copy.as_ref()));
+            let published =
+                publish_repaired_segment(&core, |set| finalize_replacement_segment(set, &corrupt, copy.as_ref()));
             let discarded = copy.map_or(Ok(()), |(file, _)| file.discard());
-            published.and(discarded).and_then(|()| start::unmark(&*disk, corrupt.info()))
+            published.and(discarded).and_then(|()| start::remove_verification_marker(&*disk, corrupt.info()))
         });
         let published = published.await;
         drop(pause);
@@ -200,21 +206,21 @@ impl RepairTask {
 
     /// Runs forever. When readers cannot read a block of a local segment file, fetches a copy of that block from every
     /// peer. The readers verify the copies.
-    async fn supply_blocks(&self) {
+    async fn run_unreadable_block_fetch_loop(&self) {
         loop {
             let mut requests = Vec::new();
             for segment in quarantined_segments(&self.core) {
                 for range in segment.quarantine().take_wanted_ranges() {
-                    let request = |node| self.supply_block(segment.clone(), node, range.clone());
+                    let request = |node| self.fetch_block_from_peer(segment.clone(), node, range.clone());
                     requests.extend(self.fetcher.peers.nodes().into_iter().map(request));
                 }
             }
             join_all(requests).await;
-            wait_for_signal(self.core.repairs()).await;
+            wait_for_repair_request_or_tick(self.core.repairs()).await;
         }
     }
 
-    async fn supply_block(&self, segment: Arc<Segment>, node: NodeId, range: std::ops::Range<u64>) {
+    async fn fetch_block_from_peer(&self, segment: Arc<Segment>, node: NodeId, range: std::ops::Range<u64>) {
         let len = (range.end - range.start) as u32;
         let chunk = runtime::within(BLOCK_TIMEOUT, self.fetcher.peers.chunk(node, segment.info(), range.start, len));
         if let Some(Ok(bytes)) = chunk.await
@@ -227,7 +233,7 @@ impl RepairTask {
 
 /// Gives the copy its final name, and returns the segment to list in `set`. Returns `None` if the set has changed so
 /// that the repair no longer applies.
-fn choose_listed_file(
+fn finalize_replacement_segment(
     set: &SegmentSet,
     corrupt: &Arc<Segment>,
     copy: Option<&(Arriving, Manifest)>,

@@ -25,14 +25,14 @@ const REWRITES_PER_BATCH_MAX: usize = 64;
 /// Decides when to rewrite one shard's segments to drop removed data.
 pub(in crate::shard::sealing) struct RewriteScheduler {
     drop_within: Duration,
-    seen: Option<LastScan>,
+    seen: Option<ManifestStateAtLastScan>,
     waiting: Vec<SegmentAwaitingRewrite>,
 }
 
 /// The state of the manifest when the segments were last scanned for removed data. The scan's result is valid until
 /// this changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct LastScan {
+struct ManifestStateAtLastScan {
     sealed: SegmentOrdinal,
     carried: LogIndex,
 }
@@ -61,7 +61,7 @@ impl RewriteScheduler {
     async fn rescan_if_manifest_changed(&mut self, shard: &Shard) -> Result<()> {
         let seen = shard.read(|_, records| {
             let manifest = records.sealed().manifest();
-            LastScan { sealed: manifest.last(), carried: manifest.carried() }
+            ManifestStateAtLastScan { sealed: manifest.last(), carried: manifest.carried() }
         });
         if self.seen == Some(seen) {
             return Ok(());

@@ -11,7 +11,9 @@ use std::sync::Arc;
 use logstore::segment::shard_dir;
 use logstore::{Journal, SegmentSet};
 
-use super::{JournalUsers, ReplicaWithErasedData, copies, execute, run_blocking, seal_upto, sleep_poll_interval};
+use super::{
+    ReplicaWithErasedData, ShardsSharingJournal, copies, execute, run_blocking, seal_upto, sleep_poll_interval,
+};
 use crate::shard::Shard;
 use crate::shard::sealing::compaction::{merge, redactions, rewrites};
 use crate::shard::sealing::state_store;
@@ -27,7 +29,7 @@ const RECORD_FILE_EXTENSIONS: [&str; 2] = [".segment", ".tmp"];
 
 /// Removes erased data from the files of the replicas in `unclean`. All `shards` of the node take part, because they
 /// share the journal.
-pub(super) async fn clean(shards: &JournalUsers<'_>, journal: &Journal, unclean: &[ReplicaWithErasedData]) {
+pub(super) async fn clean(shards: &ShardsSharingJournal<'_>, journal: &Journal, unclean: &[ReplicaWithErasedData]) {
     let installs: Vec<u64> =
         unclean.iter().map(|one| one.shard.core.sealing().erasure().segment_install_count()).collect();
     let cleaned = rewrite_files_for_erasure(shards, journal, unclean).await;
@@ -42,7 +44,7 @@ pub(super) async fn clean(shards: &JournalUsers<'_>, journal: &Journal, unclean:
 }
 
 async fn rewrite_files_for_erasure(
-    shards: &JournalUsers<'_>,
+    shards: &ShardsSharingJournal<'_>,
     journal: &Journal,
     unclean: &[ReplicaWithErasedData],
 ) -> Result<()> {
@@ -90,15 +92,15 @@ async fn wait_for_rewrites(shard: &Shard) -> Result<()> {
 /// Waits until the files that are not in the current manifest are deleted. A rewritten segment is deleted when its last
 /// reader drops it.
 async fn wait_for_obsolete_file_deletion(shard: &Shard) -> Result<()> {
-    let mut left = unlisted_files(shard).await?;
+    let mut left = files_not_in_manifest(shard).await?;
     while !left.is_empty() {
         sleep_poll_interval(shard).await?;
-        left = &left & &unlisted_files(shard).await?;
+        left = &left & &files_not_in_manifest(shard).await?;
     }
     Ok(())
 }
 
-async fn unlisted_files(shard: &Shard) -> Result<BTreeSet<String>> {
+async fn files_not_in_manifest(shard: &Shard) -> Result<BTreeSet<String>> {
     let paths = |set: &SegmentSet| set.manifest().segments().iter().map(|info| info.path()).collect::<BTreeSet<_>>();
     let (listed, disk) = (shard.read(|_, records| paths(records.sealed())), shard.journal.disk().clone());
     let dir = shard_dir(shard.id());
@@ -138,7 +140,7 @@ async fn delete_state_store_if_redacted(shard: &Shard) -> Result<()> {
 /// command moves the entry to a segment, and the journal purges the entry at the next `Seal`. The file is released only
 /// when every shard has purged its entries in that file.
 async fn wipe_erased_entries_from_journal(
-    shards: &JournalUsers<'_>,
+    shards: &ShardsSharingJournal<'_>,
     journal: &Journal,
     unclean: &[ReplicaWithErasedData],
 ) -> Result<()> {
@@ -147,17 +149,17 @@ async fn wipe_erased_entries_from_journal(
     // file.
     let is_purged =
         |one: &ReplicaWithErasedData| journal.shard_log(one.shard.id()).purged.is_some_and(|id| id.index >= one.upto);
-    seal_until(shards, || unclean.iter().all(is_purged)).await?;
+    flush_journals_to_segments_until(shards, || unclean.iter().all(is_purged)).await?;
     let newest = journal.newest_file();
     journal.begin_next_file();
-    seal_until(shards, || journal.oldest_trace() > newest).await
+    flush_journals_to_segments_until(shards, || journal.oldest_trace() > newest).await
 }
 
 /// Moves all shards' journal entries into segment files (twice in a row, so that the entries can be purged), and
 /// repeats that periodically until the condition `holds` returns true.
-async fn seal_until(shards: &JournalUsers<'_>, holds: impl Fn() -> bool) -> Result<()> {
+async fn flush_journals_to_segments_until(shards: &ShardsSharingJournal<'_>, holds: impl Fn() -> bool) -> Result<()> {
     loop {
-        seal_twice(&shards.all()).await?;
+        flush_journals_to_segments_twice(&shards.all()).await?;
         for _ in 0..POLLS_BEFORE_SEALING_AGAIN {
             if holds() {
                 return Ok(());
@@ -170,7 +172,7 @@ async fn seal_until(shards: &JournalUsers<'_>, holds: impl Fn() -> bool) -> Resu
 
 /// Makes each shard flush its journal to a segment twice more, through `Seal` commands. `Seal` commands that other
 /// nodes propose to clean up after an erasure also count.
-async fn seal_twice(shards: &[Arc<Shard>]) -> Result<()> {
+async fn flush_journals_to_segments_twice(shards: &[Arc<Shard>]) -> Result<()> {
     // First check that every shard has a leader, because this attempt fails otherwise. Without the check, every retry
     // would add two segments to each of the other shards before failing.
     for shard in shards {

@@ -21,17 +21,24 @@ use crate::state::Erasure;
 /// confirmed.
 pub(super) async fn confirm_erasures_once(shards: &[Arc<Shard>], transport: Option<&dyn Transport>) {
     if let Some(transport) = transport {
-        join_all(other_members(shards).into_iter().map(|node| query_node(shards, transport, node))).await;
+        join_all(
+            other_nodes_that_may_hold_data(shards)
+                .into_iter()
+                .map(|node| query_node_erasure_progress(shards, transport, node)),
+        )
+        .await;
     }
     join_all(shards.iter().filter(|shard| shard.leads()).map(|shard| complete_confirmed_erasures(shard))).await;
 }
 
-fn other_members(shards: &[Arc<Shard>]) -> BTreeSet<NodeId> {
+fn other_nodes_that_may_hold_data(shards: &[Arc<Shard>]) -> BTreeSet<NodeId> {
     let groups = shards.iter().filter_map(|shard| shard.group.as_ref());
-    groups.flat_map(|group| group.possible_holders().into_iter().filter(move |node| *node != group.node())).collect()
+    groups
+        .flat_map(|group| group.nodes_that_may_hold_data().into_iter().filter(move |node| *node != group.node()))
+        .collect()
 }
 
-async fn query_node(shards: &[Arc<Shard>], transport: &dyn Transport, node: NodeId) {
+async fn query_node_erasure_progress(shards: &[Arc<Shard>], transport: &dyn Transport, node: NodeId) {
     let answer = transport.clean_shards(node).await;
     for shard in shards {
         let of_shard = answer.as_ref().map(|clean| clean.get(&shard.id()).copied().unwrap_or_default());

@@ -44,13 +44,13 @@ struct ReplicaWithErasedData {
 }
 
 /// The shards that share a node's journal. A journal file is released only when all of them have purged it.
-struct JournalUsers<'a> {
+struct ShardsSharingJournal<'a> {
     data: &'a [Arc<Shard>],
     /// The meta shard, which holds the cluster map. Set once that shard has been created.
     meta: &'a OnceLock<Arc<Shard>>,
 }
 
-impl JournalUsers<'_> {
+impl ShardsSharingJournal<'_> {
     fn all(&self) -> Vec<Arc<Shard>> {
         self.data.iter().chain(self.meta.get()).cloned().collect()
     }
@@ -66,13 +66,13 @@ pub(crate) async fn run(
     // Search for copies of erased text concurrently with the cleanup. Running them in sequence could deadlock: this
     // node's cleanup may wait for another leader's search, while that leader's cleanup waits for this node's search.
     let search = Notify::new();
-    let users = JournalUsers { data: &shards, meta: &meta };
+    let users = ShardsSharingJournal { data: &shards, meta: &meta };
     let cleaning = pin!(run_erasure_cleanup_loop(&users, &journal, transport.as_deref(), &search));
     select(cleaning, pin!(copies::run_erased_copy_search_loop(&shards, &search))).await;
 }
 
 async fn run_erasure_cleanup_loop(
-    users: &JournalUsers<'_>,
+    users: &ShardsSharingJournal<'_>,
     journal: &Journal,
     transport: Option<&dyn Transport>,
     search: &Notify,

@@ -99,7 +99,7 @@ impl Shard {
     /// The replicas that have not confirmed an erasure, ascending by node, as of their last answers to this node.
     pub fn replicas_pending(&self, erasure: &Erasure) -> Vec<PendingReplica> {
         let Some(group) = &self.group else { return Vec::new() };
-        self.core.sealing().erasure().pending_replicas(group.node(), &group.possible_holders(), erasure.upto)
+        self.core.sealing().erasure().pending_replicas(group.node(), &group.nodes_that_may_hold_data(), erasure.upto)
     }
 }
 

@@ -178,7 +178,7 @@ impl Replica {
             outcomes.push((id.index, batch.applied.outcomes.clone()));
             if let Some(generation) = batch.applied.sealed {
                 let checkpoint = Checkpoint { sealed: raft_log_id_of(id), membership: Membership::default() };
-                self.core.froze(generation, checkpoint);
+                self.core.queue_generation_for_segment_write(generation, checkpoint);
             }
         }
         outcomes

@@ -67,14 +67,14 @@ impl Index {
     /// most likely writes there.
     pub fn prefetch(&self, hash: u64) {
         let part = &self.parts[partition_of_hash(hash, TABLE_COUNT)];
-        part.lines.get(part.first_probe_cache_line(tag_of(hash))).into_iter().for_each(prefetch_line);
+        part.lines.get(part.first_probe_cache_line(slot_tag_from_hash(hash))).into_iter().for_each(prefetch_line);
     }
 
     /// If the first cache line that a lookup of `hash` probes is full, prefetches the next two lines. Call this only
     /// once the first line is in the CPU cache.
     pub fn prefetch_further(&self, hash: u64) {
         let part = &self.parts[partition_of_hash(hash, TABLE_COUNT)];
-        let home = part.first_probe_cache_line(tag_of(hash));
+        let home = part.first_probe_cache_line(slot_tag_from_hash(hash));
         if part.lines.get(home).is_some_and(CacheLine::is_full) {
             part.lines[home + 1..].iter().take(2).for_each(prefetch_line);
         }
@@ -82,7 +82,7 @@ impl Index {
 
     /// Returns the first position stored under `hash` that the predicate `is_it` accepts.
     pub fn find(&self, hash: u64, mut is_it: impl FnMut(u32) -> bool) -> Option<u32> {
-        let (part, tag) = (&self.parts[partition_of_hash(hash, TABLE_COUNT)], tag_of(hash));
+        let (part, tag) = (&self.parts[partition_of_hash(hash, TABLE_COUNT)], slot_tag_from_hash(hash));
         let mut at = part.first_probe_cache_line(tag);
         loop {
             let line = part.lines.get(at)?;
@@ -106,12 +106,12 @@ impl Index {
     pub fn insert(&mut self, hash: u64, position: u32, is_held: impl Fn(u32) -> bool) {
         let number = partition_of_hash(hash, TABLE_COUNT);
         let part = &mut self.parts[number];
-        if part.len >= part.len_max() {
+        if part.len >= part.max_entry_count() {
             self.lines -= part.lines.len();
             part.make_room(number, is_held);
             self.lines += part.lines.len();
         }
-        part.insert(tag_of(hash), position);
+        part.insert(slot_tag_from_hash(hash), position);
     }
 
     /// The total number of cache lines in all tables.
@@ -154,7 +154,7 @@ impl HashTable {
 
     /// The maximum number of entries in this table: three quarters of its capacity. At that load, a quarter of the
     /// table's cache lines are full.
-    fn len_max(&self) -> usize {
+    fn max_entry_count(&self) -> usize {
         self.lines.len() * ENTRIES_PER_CACHE_LINE * 3 / 4
     }
 
@@ -176,7 +176,7 @@ impl HashTable {
         let full = std::mem::take(self);
         let entries =
             || full.lines.iter().flat_map(CacheLine::tags_and_positions).filter(|(_, position)| is_held(*position));
-        let grows = full.len > 0 && entries().count() > full.len_max() / 2;
+        let grows = full.len > 0 && entries().count() > full.max_entry_count() / 2;
         self.doublings = full.doublings + u32::from(grows);
         self.lines = vec![CacheLine::EMPTY; cache_lines_in_table(number, self.doublings)];
         for (tag, position) in entries() {
@@ -224,7 +224,7 @@ impl CacheLine {
 }
 
 /// Derives a 31-bit tag from a hash. It is never 0, which marks a free slot.
-fn tag_of(hash: u64) -> u32 {
+fn slot_tag_from_hash(hash: u64) -> u32 {
     hash as u32 | 1
 }
 

@@ -65,7 +65,7 @@ impl<'a> ImportPlan<'a> {
             None => checked.blocked_by.iter().find_map(|key| self.by_claim.get(key).copied()),
         };
         if let Some(earlier) = earlier {
-            check_repetition(entry, earlier, existing.is_some())?;
+            check_duplicate_account_entry(entry, earlier, existing.is_some())?;
         }
         let identity = (entry.account.issuer.as_str(), entry.account.subject.as_str());
         if let Some(other) = self.by_identity.get(&identity) {
@@ -89,7 +89,7 @@ impl<'a> ImportPlan<'a> {
 
 /// Checks an account whose name conflicts with an earlier line. An account may be repeated only to link it to another
 /// external identity.
-fn check_repetition(entry: &Entry, earlier: &Entry, is_same_account: bool) -> Result<(), String> {
+fn check_duplicate_account_entry(entry: &Entry, earlier: &Entry, is_same_account: bool) -> Result<(), String> {
     let (account, first) = (&entry.account, &earlier.account);
     if !is_same_account && !is_same_name(&account.name, &first.name) {
         return Err(format!(

@@ -35,7 +35,7 @@ impl Column {
 
 /// Reads the rows below the header row. Lines must end with `\n`.
 pub(super) fn read(text: &str) -> anyhow::Result<Vec<Entry>> {
-    let header = Header::find_in_text(text).with_context(|| {
+    let header = Header::find_header_row(text).with_context(|| {
         format!(
             "expected JSON, or CSV that has a header row with a `name` column in its first {HEADER_LINES_MAX} lines"
         )
@@ -65,7 +65,7 @@ struct Header {
 
 impl Header {
     /// Finds the header row: the first row in which a cell is the title of the account name column.
-    fn find_in_text(text: &str) -> Option<Header> {
+    fn find_header_row(text: &str) -> Option<Header> {
         text.lines().take(HEADER_LINES_MAX).zip(1..).find_map(|(row, line)| {
             let split = |delimiter| {
                 let titles = trimmed_cells(&csv_reader(row, delimiter).into_records().next()?.ok()?);

@@ -82,14 +82,14 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
     if out.symlink_metadata().is_ok() {
         return Err(anyhow!("{} already exists; give a new directory with --out", out.display()).into());
     }
-    let parts = block_on(async { Ok(collect_parts(&LocalNode::examine(config).await?).await) })?;
+    let parts = block_on(async { Ok(collect_parts(&LocalNode::inspect_local_node(config).await?).await) })?;
     Printer::new(globals).list(&write_parts(&out, parts)?)
 }
 
 async fn collect_parts(node: &LocalNode) -> Vec<Part> {
     let mut parts: Vec<Part> = vec![
         ("checks.json", checks_without_quoted_settings(node)),
-        ("config.json", redaction::redacted(&node.config).and_then(|config| to_json(&config))),
+        ("config.json", redaction::config_json_without_secrets(&node.config).and_then(|config| to_json(&config))),
         ("cluster.json", node.cluster.as_ref().map_err(|why| anyhow!("{why}")).and_then(to_json)),
         ("system.txt", Ok(machine::describe_system().into_bytes())),
     ];

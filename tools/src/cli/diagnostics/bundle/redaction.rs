@@ -19,7 +19,7 @@ const HARMLESS_KEYS: &str = "data_dir listen http http_origins admin_listen role
     before_send.on_failure before_send.conversations";
 
 /// Returns the configuration as JSON, without secrets.
-pub(super) fn redacted(config: &Config) -> anyhow::Result<Value> {
+pub(super) fn config_json_without_secrets(config: &Config) -> anyhow::Result<Value> {
     let mut json = serde_json::to_value(config)?;
     redact("", &mut json, &serde_json::to_value(Config::default())?);
     Ok(json)
@@ -37,12 +37,12 @@ fn redact(key: &str, value: &mut Value, default: &Value) {
             }
         }
         Value::Array(items) => items.iter_mut().for_each(|item| redact(key, item, &Value::Null)),
-        Value::String(text) if !is_harmless(key, text) => *text = REDACTED.into(),
+        Value::String(text) if !is_setting_safe_to_disclose(key, text) => *text = REDACTED.into(),
         _ => {}
     }
 }
 
-fn is_harmless(key: &str, text: &str) -> bool {
+fn is_setting_safe_to_disclose(key: &str, text: &str) -> bool {
     let names_a_file = ["_file", ".key", ".cert", ".ca"].iter().any(|ending| key.ends_with(ending));
     let covers =
         |harmless: &str| key.strip_prefix(harmless).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'));

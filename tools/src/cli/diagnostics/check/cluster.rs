@@ -28,14 +28,15 @@ pub(super) fn check_clock(node: &LocalNode) -> Finding {
         );
     }
     match &node.cluster {
-        Ok(cluster) => judge_clocks(cluster),
+        Ok(cluster) => clock_offset_finding(cluster),
         Err(why) => Finding::new("clock", Verdict::Skipped, format!("cannot compare it with other nodes: {why}")),
     }
 }
 
-fn judge_clocks(cluster: &Value) -> Finding {
-    let offsets: Vec<(&Value, i64)> =
-        answering_nodes(cluster).filter_map(|node| Some((&node["node"], node["clock_ahead_ms"].as_i64()?))).collect();
+fn clock_offset_finding(cluster: &Value) -> Finding {
+    let offsets: Vec<(&Value, i64)> = reachable_node_reports(cluster)
+        .filter_map(|node| Some((&node["node"], node["clock_ahead_ms"].as_i64()?)))
+        .collect();
     let furthest = offsets.iter().max_by_key(|(_, ms)| ms.unsigned_abs()).filter(|_| offsets.len() > 1);
     let Some((node, ms)) = furthest else {
         return Finding::new("clock", Verdict::Skipped, "no other node answers to compare it with");
@@ -55,26 +56,26 @@ pub(super) fn check_versions(node: &LocalNode) -> Finding {
         return Finding::new("versions", Verdict::Warning, detail);
     }
     match &node.cluster {
-        Ok(cluster) => judge_versions(cluster),
+        Ok(cluster) => version_finding(cluster),
         Err(why) => {
             Finding::new("versions", Verdict::Skipped, format!("cannot compare {VERSION} with other nodes: {why}"))
         }
     }
 }
 
-fn judge_versions(cluster: &Value) -> Finding {
+fn version_finding(cluster: &Value) -> Finding {
     let mut counts = BTreeMap::<&str, usize>::new();
-    for process in answering_nodes(cluster).chain(items(&cluster["gateways"])) {
+    for process in reachable_node_reports(cluster).chain(items(&cluster["gateways"])) {
         *counts.entry(process["version"].as_str().unwrap_or("unknown")).or_default() += 1;
     }
     let versions: Vec<String> = counts.iter().map(|(version, count)| format!("{version} on {count}")).collect();
-    let silent = items(&cluster["nodes"]).count() - answering_nodes(cluster).count();
+    let silent = items(&cluster["nodes"]).count() - reachable_node_reports(cluster).count();
     let can_upgrade = |node: &Value| node["known_level"].as_u64() > node["level"].as_u64();
     let problem = if silent > 0 {
         format!("{silent} of the nodes did not answer; see skein cluster status")
     } else if versions.len() > 1 {
         format!("the processes run different versions: {}", versions.join(", "))
-    } else if answering_nodes(cluster).all(can_upgrade) {
+    } else if reachable_node_reports(cluster).all(can_upgrade) {
         "every node supports a newer format level; finish the upgrade with skein cluster upgrade".into()
     } else {
         return Finding::new("versions", Verdict::Ok, format!("every node and gateway runs {VERSION}"));
@@ -82,7 +83,7 @@ fn judge_versions(cluster: &Value) -> Finding {
     Finding::new("versions", Verdict::Warning, problem)
 }
 
-fn answering_nodes(cluster: &Value) -> impl Iterator<Item = &Value> {
+fn reachable_node_reports(cluster: &Value) -> impl Iterator<Item = &Value> {
     items(&cluster["nodes"]).filter(|node| node["unreachable"] == "")
 }
 
@@ -106,15 +107,15 @@ mod tests {
 
     #[test]
     fn a_clock_passes_only_if_it_is_close_to_that_of_another_node() {
-        assert_eq!(judge_clocks(&cluster_with("clock_ahead_ms", json!(-20))).result, Verdict::Ok);
-        let off = judge_clocks(&cluster_with("clock_ahead_ms", json!(-900)));
+        assert_eq!(clock_offset_finding(&cluster_with("clock_ahead_ms", json!(-20))).result, Verdict::Ok);
+        let off = clock_offset_finding(&cluster_with("clock_ahead_ms", json!(-900)));
         assert!(off.result == Verdict::Warning && off.detail.contains("-900 ms, at node 2"), "{off:?}");
-        assert_eq!(judge_clocks(&cluster_with("unreachable", json!("refused"))).result, Verdict::Skipped);
+        assert_eq!(clock_offset_finding(&cluster_with("unreachable", json!("refused"))).result, Verdict::Skipped);
     }
 
     #[test]
     fn mixed_versions_silent_nodes_and_an_unfinished_upgrade_are_warnings() {
-        assert_eq!(judge_versions(&cluster_with("known_level", json!(5))).result, Verdict::Ok);
+        assert_eq!(version_finding(&cluster_with("known_level", json!(5))).result, Verdict::Ok);
         let mut upgradable = cluster_with("known_level", json!(5));
         upgradable["nodes"][0]["known_level"] = json!(5);
         for (cluster, words) in [
@@ -122,7 +123,7 @@ mod tests {
             (cluster_with("unreachable", json!("refused")), "1 of the nodes did not answer"),
             (upgradable, "skein cluster upgrade"),
         ] {
-            let finding = judge_versions(&cluster);
+            let finding = version_finding(&cluster);
             assert!(finding.result == Verdict::Warning && finding.detail.contains(words), "{finding:?}");
         }
     }

@@ -71,8 +71,8 @@ fn check_fsync(directory: &Path) -> Finding {
         let detail = format!("{} is on a file system in memory, so a reboot loses its data", directory.display());
         return Finding::new("fsync", Verdict::Warning, detail);
     }
-    match time_syncs(directory) {
-        Ok(times) => judge_sync_times(times),
+    match measure_fsync_durations(directory) {
+        Ok(times) => fsync_latency_finding(times),
         Err(error) => {
             Finding::new("fsync", Verdict::Failed, format!("cannot write in {}: {error}", directory.display()))
         }
@@ -92,7 +92,7 @@ fn is_in_memory(_: &Path) -> bool {
 
 /// Measures fsync times by overwriting and syncing blocks of a preallocated file, as the journal does. The file has no
 /// name, so nothing is left behind. Returns at least one measurement.
-fn time_syncs(directory: &Path) -> io::Result<Vec<Duration>> {
+fn measure_fsync_durations(directory: &Path) -> io::Result<Vec<Duration>> {
     let file = tempfile::tempfile_in(directory)?;
     file.write_all_at(&vec![0; SYNCS_MAX * SYNC_BLOCK_BYTES], 0)?;
     file.sync_all()?;
@@ -106,7 +106,7 @@ fn time_syncs(directory: &Path) -> io::Result<Vec<Duration>> {
     Ok(times)
 }
 
-fn judge_sync_times(mut times: Vec<Duration>) -> Finding {
+fn fsync_latency_finding(mut times: Vec<Duration>) -> Finding {
     times.sort();
     let (count, median, slowest) = (times.len(), times[times.len() / 2], times[times.len() - 1]);
     let measured = format!("median {median:.1?}, slowest {slowest:.1?} in {count} writes");
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn a_disk_is_slow_if_most_of_its_syncs_are() {
-        let verdict = |ms: [u64; 3]| judge_sync_times(ms.map(Duration::from_millis).into()).result;
+        let verdict = |ms: [u64; 3]| fsync_latency_finding(ms.map(Duration::from_millis).into()).result;
         assert_eq!((verdict([500, 1, 2]), verdict([30, 1, 20])), (Verdict::Ok, Verdict::Warning));
     }
 }

@@ -79,7 +79,7 @@ impl Row for Finding {
 /// Runs `skein check`.
 pub fn run(args: Args, globals: &Globals) -> Outcome {
     let config = args.sources.load()?;
-    let findings = check_everything(&block_on(async { Ok(LocalNode::examine(config).await?) })?);
+    let findings = check_everything(&block_on(async { Ok(LocalNode::inspect_local_node(config).await?) })?);
     Printer::new(globals).list(&findings)?;
     let counts = |result: Verdict| result == Verdict::Failed || (args.strict && result == Verdict::Warning);
     let mut failed: Vec<&str> = findings.iter().filter(|found| counts(found.result)).map(|found| found.check).collect();

@@ -45,7 +45,7 @@ pub(super) fn check_files_and_certificates(config: &Config) -> Vec<Finding> {
     if report.certificates.is_empty() {
         findings.push(Finding::new(CERTIFICATES, Verdict::Skipped, "no certificate is configured"));
     }
-    findings.extend(report.certificates.iter().map(judge_certificate));
+    findings.extend(report.certificates.iter().map(certificate_finding));
     let is_about_expiry = |warning: &String| report.certificates.iter().any(|it| it.warning.as_ref() == Some(warning));
     for warning in report.warnings.iter().filter(|warning| !is_about_expiry(warning)) {
         findings.push(Finding::new(CERTIFICATES, Verdict::Warning, warning));
@@ -53,7 +53,7 @@ pub(super) fn check_files_and_certificates(config: &Config) -> Vec<Finding> {
     findings
 }
 
-fn judge_certificate(certificate: &CertificateReport) -> Finding {
+fn certificate_finding(certificate: &CertificateReport) -> Finding {
     let Some(warning) = &certificate.warning else {
         let until = humantime::format_rfc3339_seconds(certificate.expires);
         return Finding::new(CERTIFICATES, Verdict::Ok, format!("{} is valid until {until}", certificate.key));

@@ -75,7 +75,7 @@ impl RawTerminal {
         let terminal = RawTerminal { original, features, reads, queued: VecDeque::new(), resizes };
         terminal.enter_raw_mode()?;
         // A blocked read cannot be cancelled, so the thread is never joined.
-        std::thread::spawn(move || forward_events(&sender));
+        std::thread::spawn(move || forward_terminal_events(&sender));
         let report_panic = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
             // Leave the alternate screen first, or the message would vanish with it.
@@ -144,7 +144,7 @@ pub fn is_control_key(event: &Event, letter: char) -> bool {
 }
 
 /// Sends the events of each read to the channel, until the terminal is closed or the receiver is dropped.
-fn forward_events(sender: &mpsc::Sender<Vec<Event>>) {
+fn forward_terminal_events(sender: &mpsc::Sender<Vec<Event>>) {
     let mut decoder = KeyDecoder::default();
     let mut bytes = [0; 8192];
     loop {

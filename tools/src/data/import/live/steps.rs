@@ -54,7 +54,7 @@ impl<'a> InitialSteps<'a> {
             }
             line => {
                 let before = self.flush_buffered_members();
-                before.into_iter().chain(self.step_for_line(line)).collect()
+                before.into_iter().chain(self.import_command_for_line(line)).collect()
             }
         }
     }
@@ -64,7 +64,7 @@ impl<'a> InitialSteps<'a> {
         self.flush_buffered_members()
     }
 
-    fn step_for_line(&mut self, line: Line) -> Option<Import> {
+    fn import_command_for_line(&mut self, line: Line) -> Option<Import> {
         match line {
             Line::Account(account) => {
                 Some(Import::Account { user: UserId(account.user.0), row: without_contacts(account.row()) })

@@ -334,7 +334,7 @@ impl Worker {
         link.receive_in(&mut self.inbox).context("cannot read from a simulated client's connection")?;
         self.now_ns = monotonic_ns();
         let mut inbox = std::mem::take(&mut self.inbox);
-        let heard = self.receive_all(at, &mut inbox);
+        let heard = self.process_buffered_frames(at, &mut inbox);
         if let Some(link) = &mut self.members[at].link {
             inbox.hand_over(&mut link.inbox);
         }
@@ -342,7 +342,7 @@ impl Worker {
         heard
     }
 
-    fn receive_all(&mut self, at: usize, inbox: &mut Inbox) -> anyhow::Result<()> {
+    fn process_buffered_frames(&mut self, at: usize, inbox: &mut Inbox) -> anyhow::Result<()> {
         while let Some((header, body)) = inbox.next_frame()? {
             self.read_frames(at, &header, inbox.body(body))?;
         }

@@ -235,7 +235,7 @@ fn measure(args: &Args, load: Load, target: &Target) -> Result<Report, Failure> 
     eprintln!("bench: {} s of load after {} s of warm-up", args.seconds, args.warmup);
     let mut edges = Vec::with_capacity(2);
     let receiver = traffic.receiver();
-    let received = traffic.run(window, || edges.push(take_sample(target, receiver)))?;
+    let received = traffic.run(window, || edges.push(sample_cpu_and_metrics(target, receiver)))?;
     let senders = &traffic.senders;
 
     let journal = journal_report(&edges, window, senders.counts().acked_in_window);
@@ -248,7 +248,7 @@ fn measure(args: &Args, load: Load, target: &Target) -> Result<Report, Failure> 
     Ok(Report { shards: target.shards(), ..report })
 }
 
-fn take_sample(target: &Target, receiver: u32) -> CpuAndMetricsSample {
+fn sample_cpu_and_metrics(target: &Target, receiver: u32) -> CpuAndMetricsSample {
     CpuAndMetricsSample {
         server: (!target.pids.is_empty()).then(|| Cpu::of_all(&target.pids)),
         sender: Cpu::of(std::process::id()),

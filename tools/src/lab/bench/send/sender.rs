@@ -230,7 +230,7 @@ impl Senders {
             if edges.next_if(|&edge| edge <= now_ns).is_some() {
                 at_edges();
             }
-            let room = through.as_mut().map(|through| self.frames_allowed(through()));
+            let room = through.as_mut().map(|through| self.remaining_frame_allowance(through()));
             self.write_due_frames(now_ns, room.unwrap_or(u64::MAX))?;
             let idle = self.sockets.iter().all(|connection| connection.in_flight.is_empty());
             if edges.peek().is_none() && (idle || self.moved.elapsed() > ACK_TIMEOUT) {
@@ -272,7 +272,7 @@ impl Senders {
 
     /// Returns how many more frames may be written. The argument `through` is the number of messages that have reached
     /// all receivers.
-    fn frames_allowed(&self, through: u64) -> u64 {
+    fn remaining_frame_allowance(&self, through: u64) -> u64 {
         let batch = self.load.batch as u64;
         let undelivered = (self.counts.sent - self.counts.refused).saturating_sub(through);
         (self.load.window_frames as u64 * self.sockets.len() as u64).saturating_sub(undelivered.div_ceil(batch))

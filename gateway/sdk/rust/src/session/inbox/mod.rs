@@ -336,7 +336,7 @@ impl Inbox {
     fn accept_record(&mut self, record: Record, slot: Option<u32>, now_ms: u64, out: &mut Vec<Event>) {
         let conversation = record.conversation;
         let seq = record.seq_id.0;
-        let first = self.first_seq_id(&record);
+        let first = self.choose_delivery_start_seq_id(&record);
         let state = self
             .conversations
             .entry(conversation)
@@ -364,7 +364,7 @@ impl Inbox {
     /// Chooses the seq_id at which delivery starts in a conversation that is new to the inbox. `record` is the first
     /// record received from it. During catch-up, delivery starts at the first record to arrive. After catch-up, the
     /// conversation must be new to the user, so delivery starts at its beginning or where the user joined.
-    fn first_seq_id(&self, record: &Record) -> u64 {
+    fn choose_delivery_start_seq_id(&self, record: &Record) -> u64 {
         let joins = record.membership.as_ref().is_some_and(|change| change.joined.contains(&self.user));
         match (self.backlog, self.catch_up) {
             (Backlog::All, _) => 1,

@@ -117,7 +117,7 @@ impl<T> Outbox<T> {
     /// Returns the next batch, if one may be sent now.
     pub fn take_batch(&mut self, limits: BatchLimits, now_ms: u64) -> Option<Batch> {
         if !self.to_resend.is_empty() && self.in_flight.is_empty() {
-            self.begin_epoch();
+            self.start_new_send_epoch_and_requeue();
         }
         let blocked = !self.to_resend.is_empty() || self.in_flight.len() >= limits.in_flight_max.max(1);
         if blocked || self.waiting.is_empty() || now_ms < self.resume_at_ms {
@@ -183,7 +183,7 @@ impl<T> Outbox<T> {
 
     /// Increments the epoch number in send requests, which makes the server accept messages again after a refusal.
     /// Moves the refused messages to the front of the queue, in submission order.
-    fn begin_epoch(&mut self) {
+    fn start_new_send_epoch_and_requeue(&mut self) {
         self.epoch += 1;
         self.to_resend.sort_unstable_by_key(|entry| entry.position);
         for entry in self.to_resend.drain(..).rev() {

@@ -50,13 +50,13 @@ impl Store {
 
     /// Deletes a refused message. Returns false if there is no such message.
     pub(in crate::store) fn discard_refused_message(&self, id: QueueId) -> Result<bool, StoreError> {
-        self.write(|tables| Ok(tables.take_refused(id)?.is_some()))
+        self.write(|tables| Ok(tables.dequeue_refused_message(id)?.is_some()))
     }
 
     /// Moves a refused message to the end of the queue, as a new message. Returns `None` if there is no such message.
     pub(in crate::store) fn requeue_refused(&self, id: QueueId) -> Result<Option<QueueId>, StoreError> {
         self.write(|tables| {
-            let Some(message) = tables.take_refused(id)? else { return Ok(None) };
+            let Some(message) = tables.dequeue_refused_message(id)? else { return Ok(None) };
             tables.enqueue(&Outgoing { client_msg_id: tables.new_message_id()?, ..message }).map(Some)
         })
     }
@@ -135,7 +135,7 @@ impl Tables<'_> {
         Ok(QueueId(self.database.last_insert_rowid()))
     }
 
-    fn take_refused(&self, id: QueueId) -> Result<Option<Outgoing>, StoreError> {
+    fn dequeue_refused_message(&self, id: QueueId) -> Result<Option<Outgoing>, StoreError> {
         let sql = "DELETE FROM queue WHERE id = ?1 AND refusal IS NOT NULL RETURNING wire";
         self.query_first(sql, (id.0,), |row| decode_column(row, 0, outgoing_from_wire))
     }

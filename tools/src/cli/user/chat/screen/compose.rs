@@ -132,14 +132,14 @@ impl App {
     /// Opens the 1:1 conversation with the user who has this account name. The server is contacted only if that
     /// conversation is not in the local list.
     pub fn open_direct(&mut self, name: String) -> Handled {
-        let Some(conversation) = self.find_direct(&name)? else {
+        let Some(conversation) = self.find_direct_conversation_by_name(&name)? else {
             return Ok(Some(Action::Request(Request::OpenDirect(name))));
         };
         self.open_conversation(conversation)?;
         Ok(None)
     }
 
-    fn find_direct(&self, name: &str) -> Result<Option<ConversationId>, StoreError> {
+    fn find_direct_conversation_by_name(&self, name: &str) -> Result<Option<ConversationId>, StoreError> {
         for state in self.entries.iter().map(|entry| &entry.state) {
             if self.store.profile(state.peer)?.is_some_and(|profile| profile.name == name) {
                 return Ok(Some(state.conversation));

@@ -20,7 +20,7 @@ const JUMP_CONTEXT_ROWS: isize = 5;
 pub struct History {
     pub conversation: ConversationId,
     /// The history row shown at the bottom of the screen. With `None`, the view stays at the end of the history.
-    anchor: Option<Anchor>,
+    anchor: Option<RecordRowPosition>,
     /// The number of rows to scroll down the next time the screen is laid out.
     pending_scroll: isize,
     selected: Option<SeqId>,
@@ -36,7 +36,7 @@ pub struct History {
 
 /// A position in the message history: one screen row of one record.
 #[derive(Clone, Copy)]
-struct Anchor {
+struct RecordRowPosition {
     seq: SeqId,
     row: usize,
 }
@@ -97,7 +97,7 @@ impl History {
 
     /// Selects a message and scrolls to it.
     pub fn jump_to(&mut self, seq: SeqId) {
-        (self.anchor, self.pending_scroll) = (Some(Anchor { seq, row: 0 }), JUMP_CONTEXT_ROWS);
+        (self.anchor, self.pending_scroll) = (Some(RecordRowPosition { seq, row: 0 }), JUMP_CONTEXT_ROWS);
         self.select(Some(seq));
     }
 
@@ -212,7 +212,7 @@ impl History {
         }
         let end = end.max(height).min(rows.len());
         let bottom = rows[..end].last().filter(|_| end < rows.len() || !includes_newest);
-        self.anchor = bottom.map(|row| Anchor { seq: row.seq, row: end - 1 - first_row_of(row.seq) });
+        self.anchor = bottom.map(|row| RecordRowPosition { seq: row.seq, row: end - 1 - first_row_of(row.seq) });
         self.visible = rows.drain(end.saturating_sub(height)..end).collect();
     }
 }

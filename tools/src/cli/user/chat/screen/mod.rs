@@ -128,12 +128,12 @@ impl Screen {
             None => Some(Action::Quit),
         };
         match action {
-            Some(action) => self.perform(action).await,
+            Some(action) => self.perform_screen_action(action).await,
             None => Ok(()),
         }
     }
 
-    async fn perform(&mut self, action: Action) -> Result<(), Failure> {
+    async fn perform_screen_action(&mut self, action: Action) -> Result<(), Failure> {
         match action {
             Action::Quit => self.is_done = true,
             Action::Redraw => self.clear()?,

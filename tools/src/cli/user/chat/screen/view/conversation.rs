@@ -33,7 +33,7 @@ pub fn draw(frame: &mut Frame<'_>, area: Rect, app: &mut App, is_list_visible: b
     let [history_area, rule_area, editor_area] = Layout::vertical(heights).areas(body);
     draw_history(frame, history_area, app)?;
     let mut rule = Block::new().borders(Borders::TOP).border_style(MUTED);
-    if let Some(label) = describe_mode(app)? {
+    if let Some(label) = editor_mode_label(app)? {
         rule = rule.title(Span::styled(format!("─ {} ", truncate(&label, text_width.into())), ATTENTION));
     }
     frame.render_widget(rule, rule_area);
@@ -80,7 +80,7 @@ fn describe_conversation(app: &App) -> String {
 }
 
 /// Returns the label above the editor, which says what Enter will do or that newer messages are out of view.
-fn describe_mode(app: &mut App) -> Result<Option<String>, StoreError> {
+fn editor_mode_label(app: &mut App) -> Result<Option<String>, StoreError> {
     let unread = app.open_entry.as_ref().map_or(0, |entry| entry.state.unread);
     Ok(Some(match &app.mode {
         Mode::Reply(quote) => format!("Reply to {}: {}", app.describer.name(UserId(quote.sender))?, quote.preview),

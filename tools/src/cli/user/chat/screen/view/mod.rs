@@ -87,7 +87,7 @@ fn build_status_bar(app: &App, width: usize) -> Line<'static> {
         }
     }
     let fits = |hint: &&str| measure(&text) + measure(hint) + 4 <= width;
-    let hint = list_hints(app).iter().copied().find(fits).unwrap_or_default();
+    let hint = key_hints_longest_first(app).iter().copied().find(fits).unwrap_or_default();
     if let Status::Offline(reason) = &app.status {
         text = format!("{text} · {reason}");
     }
@@ -95,7 +95,7 @@ fn build_status_bar(app: &App, width: usize) -> Line<'static> {
 }
 
 /// Returns hints about the keyboard shortcuts that apply now, in several versions from longest to shortest.
-fn list_hints(app: &App) -> &'static [&'static str] {
+fn key_hints_longest_first(app: &App) -> &'static [&'static str] {
     match (&app.overlay, &app.mode) {
         (Some(Overlay::Picker(_)), _) => &["↑↓ choose  Enter open  Esc close", "Esc close"],
         (Some(Overlay::Page(_)), _) => &["↑↓ scroll  Esc close", "Esc close"],
