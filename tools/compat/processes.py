@@ -69,7 +69,7 @@ class Server:
         for path in sorted(Path(self.skein.data_dir).glob("node-?/**/*"), reverse=True):
             if path.is_dir():
                 path.rmdir()
-            elif path.suffix != ".toml":
+            elif path.name not in ["node.toml", "cluster.toml"]:
                 path.unlink()
 
     def ports(self) -> list[str]:

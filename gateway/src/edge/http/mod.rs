@@ -116,7 +116,7 @@ fn api_routes(refuses_administrators: bool) -> Router<HttpState> {
     Router::new()
         .route("/v1/{operation}", post(api::call))
         .route_layer(from_fn_with_state(refuses_administrators, admin::refuse_if_separate_admin_listener))
-        .route(ipconf::PATH, get(ipconf::list_gateways))
+        .route("/v1/ipconf", get(ipconf::list_gateways))
         .route_layer(from_fn(server::close_unless_kept_alive))
         .route("/openapi.json", get(openapi::page))
 }

@@ -17,9 +17,6 @@ use super::conditional::{Selection, evaluate_request};
 use crate::config::{Config, RoleName, WebFile};
 use crate::media;
 
-/// The files that are also served at an additional URL path, as (file name, path) pairs.
-const INDEX_PATHS: [(&str, &str); 3] =
-    [("index.html", "/"), ("admin/index.html", "/admin"), ("admin/index.html", "/admin/")];
 /// The prefix of the names of the admin page's files.
 const ADMIN_PREFIX: &str = "admin/";
 /// The admin page's Content Security Policy. It requires Trusted Types but allows no Trusted Types policy, so the
@@ -51,8 +48,11 @@ fn file_routes<'a>(files: impl Iterator<Item = &'a WebFile>, policy: &str) -> Ro
     for file in files {
         let served = ServedFile::new(*file, policy);
         let handler = move |method: Method, headers: HeaderMap| async move { served.respond(&method, &headers) };
-        for (_, path) in INDEX_PATHS.iter().filter(|(name, _)| *name == file.name) {
-            routes = routes.route(path, get(handler.clone()));
+        if file.name == "index.html" {
+            routes = routes.route("/", get(handler.clone()));
+        } else if file.name == "admin/index.html" {
+            routes = routes.route("/admin", get(handler.clone()));
+            routes = routes.route("/admin/", get(handler.clone()));
         }
         routes = routes.route(&format!("/{}", file.name), get(handler));
     }

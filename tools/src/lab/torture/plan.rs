@@ -295,7 +295,7 @@ mod tests {
         let without = PlanOptions { gateways: 0, ..plan_options(1, 60, 3, &[FaultKind::KillGateway]) };
         assert_eq!(plan(&without).unwrap_err().to_string(), "kill-gateway needs standalone gateways: use --gateways");
         let short = plan(&plan_options(1, 8, 1, &[FaultKind::Kill])).unwrap_err();
-        assert_eq!(short.to_string(), "no fault fits into 8 s: at least 9 s are needed");
+        assert_eq!(short.to_string(), "no fault fits into a run of 8 s: at least 9 s are needed");
         let long = PlanOptions { lasts_max: Duration::from_secs(31), ..plan_options(1, 60, 1, &[FaultKind::Kill]) };
         assert_eq!(
             plan(&long).unwrap_err().to_string(),

@@ -42,7 +42,8 @@ fn metric_description(name: &str, kind: &str, sources: &[String]) -> String {
 fn metric_labels<'a>(name: &str, kind: &str, sources: &'a [String]) -> BTreeSet<&'a str> {
     let mut labels = BTreeSet::new();
     for (before, after) in find_macro_calls(&format!("{kind}!("), name, sources) {
-        let arguments = after.split(';').next().unwrap();
+        // The call ends with its statement, or with its field of a struct expression.
+        let arguments = after.split(';').next().unwrap().split("),\n").next().unwrap();
         if arguments.starts_with(", &labels") {
             let array = before.rsplit("let labels = ").next().unwrap().split(';').next().unwrap();
             labels.extend(array.split('"').skip(1).step_by(2));
