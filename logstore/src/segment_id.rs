@@ -73,14 +73,14 @@ pub enum Section {
     DeltaIndex,
     /// The offset of each entry in the index of state row blocks.
     DeltaRestarts,
-    /// Filters over the keys of each block of state rows.
+    /// Bloom filters, one for each block of state rows, over the keys in that block.
     DeltaFilter,
     /// The heads table: the newest record of every conversation, up to and including this segment.
     Heads,
     /// A sparse index that gives the offset of each group of rows in the `Heads` section, which lists each
     /// conversation's newest record.
     HeadsRestarts,
-    /// The last 1,024 bytes.
+    /// The segment's footer: the last 1,024 bytes of the file.
     Footer,
 }
 

@@ -36,7 +36,7 @@ pub enum Error {
         shard: ShardId,
         /// The conversation being read.
         conversation: ConversationId,
-        /// The cause, with the file and offset.
+        /// The underlying error, which names the file and offset.
         source: Box<Error>,
     },
     /// The journal entries up to a `Seal` command cannot be written to a segment file. Retrying will not help until the

@@ -70,7 +70,7 @@ pub enum TailStep {
     },
 }
 
-/// The newest applied entries of a shard.
+/// An in-memory buffer of a shard's most recently applied log entries.
 pub(crate) struct Tail {
     kept: Arc<SharedRecentBatchRing>,
 }
@@ -127,7 +127,8 @@ impl Tail {
         self.kept.ring.lock().clear(index);
     }
 
-    /// Drops entries up to `index` from the buffer. Readers that have not reached that index get a `Reset`.
+    /// Drops entries up to `index` from the buffer. A reader that has not reached that index gets a `Reset`, which
+    /// tells it that it has missed entries.
     pub(crate) fn forget_upto(&self, index: LogIndex) {
         self.kept.ring.lock().forget_upto(index);
     }

@@ -21,7 +21,7 @@ const LINE_CHARS: usize = 64;
 pub fn read_file(path: &Path) -> io::Result<String> {
     let invalid = |problem: &str| Err(io::Error::new(ErrorKind::InvalidData, problem));
     let bytes = read_bytes(File::open(path)?, FILE_BYTES_MAX)?;
-    // Comments between the blocks may be in any encoding.
+    // Decode leniently, because comments between the PEM blocks may be in any text encoding.
     let text = String::from_utf8_lossy(&bytes);
     let blocks = blocks(&text);
     if blocks.is_empty() && bytes.first() == Some(&0x30) && text.contains(char::REPLACEMENT_CHARACTER) {

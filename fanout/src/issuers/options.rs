@@ -21,7 +21,7 @@ pub struct IssuerOptions {
     pub jwks_url: String,
     /// A file that contains the issuer's key set (JWKS).
     pub jwks_file: PathBuf,
-    /// PEM file with the trusted CA certificates. If empty, the system's roots.
+    /// PEM file with the trusted CA certificates. If the path is empty, the system's root certificates are used.
     pub ca_file: PathBuf,
     /// The claim that holds the user's name.
     pub name_claim: String,

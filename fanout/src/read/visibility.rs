@@ -98,7 +98,7 @@ impl VisibleRecords {
         VisibleRecords { spans: non_empty_ranges(self.spans.iter().flat_map(left)) }
     }
 
-    /// The first and last visible records.
+    /// Returns the seq_ids of the first and last visible records.
     pub fn ends(&self) -> Option<(SeqId, SeqId)> {
         Some((self.spans.first()?.first, self.spans.last()?.last))
     }

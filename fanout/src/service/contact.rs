@@ -44,7 +44,7 @@ pub struct ContactPage {
     pub contacts: Vec<ContactView>,
     /// The cursor for the next page, or `None` if this is the last one.
     pub next_after: Option<UserId>,
-    /// The index to pass as `since` next time. Later changes have a higher index.
+    /// The log index to pass as `since` in the next request. Later changes to contacts have a higher index.
     pub as_of: LogIndex,
     /// Whether this is a full list rather than only the changes. A full list does not report removals, so a previously
     /// reported contact that is absent from it may have been removed.

@@ -106,7 +106,7 @@ pub(super) fn subscribe_if_unchanged(
     cursor: LogIndex,
     looks: &mut usize,
 ) -> Option<LogIndex> {
-    // A cursor of 0 means that the device has received nothing yet, so every conversation of the user counts as
+    // A sync cursor of 0 means that the device has received nothing yet, so all of the user's conversations count as
     // changed.
     if state.applied() < cursor || (cursor == LogIndex(0) && state.is_somewhere(user)) {
         return None;

@@ -57,7 +57,7 @@ impl Watches {
         users.iter().copied().filter(|user| self.of.contains_key(user)).collect()
     }
 
-    /// Returns all watched users.
+    /// Returns all users whose presence (online status) is being watched.
     pub fn all(&self) -> Vec<UserId> {
         self.of.keys().copied().collect()
     }
@@ -80,7 +80,7 @@ impl Watches {
         }
     }
 
-    /// Returns the watched users whose status differs from the one last reported.
+    /// Returns the watched users whose presence (online status) differs from what was last reported to their watchers.
     pub fn untold(&self, presences: &[Presence]) -> Vec<UserId> {
         let is_untold =
             |now: &&Presence| self.of.get(&now.user).is_some_and(|watched| watched.told != Some(now.standing));

@@ -116,7 +116,7 @@ fn is_emoji(c: char) -> bool {
     ExtendedPictographic::for_char(c) || matches!(c, '\u{1f3fb}'..='\u{1f3ff}')
 }
 
-/// Whether this is a letter of a cursive or Indic script, whose shape a joiner can change.
+/// Whether this is a letter of a cursive or Indic script. A zero-width joiner can change the shape of such a letter.
 fn is_joiner_sensitive_letter(c: char) -> bool {
     let is_cursive = [JoiningType::DualJoining, JoiningType::RightJoining].contains(&JoiningType::for_char(c));
     c.is_alphabetic() && (is_cursive || IndicSyllabicCategory::for_char(c) != IndicSyllabicCategory::Other)

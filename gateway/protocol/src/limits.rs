@@ -77,6 +77,6 @@ pub const HTTP_TRANSFERS_MAX: usize = 128;
 /// Maximum number of requests in progress on one HTTP/2 connection. Each request can hold a response in memory for as
 /// long as the client does not read it.
 pub const HTTP2_STREAMS_MAX: usize = 16;
-/// Maximum size of a binary WebSocket message from a client: as many frames as a connection may have in flight. A text
-/// message is limited to [`HTTP_REQUEST_BYTES_MAX`].
+/// Maximum size of a binary WebSocket message from a client. It equals the bytes of requests that a connection may have
+/// in flight. A text message is limited to [`HTTP_REQUEST_BYTES_MAX`].
 pub const WEBSOCKET_MESSAGE_BYTES_MAX: usize = UNANSWERED_BYTES_MAX;

@@ -60,7 +60,7 @@ impl Scopes {
         Scopes(Scope::ALL.into_iter().map(|scope| scope as u8).filter(|bit| bits & u32::from(*bit) != 0).sum())
     }
 
-    /// The set as a bit mask.
+    /// Returns this set of scopes as a bit mask.
     pub fn bits(self) -> u8 {
         self.0
     }
@@ -94,7 +94,7 @@ impl Scopes {
 pub enum ForBots {
     /// A bot may use the operation with any API key, whatever the key's scopes.
     Always,
-    /// Bots may request the operation with an API key that has this scope.
+    /// A bot may request the operation only if its API key has this scope.
     With(Scope),
     /// Bots may never request the operation.
     Never,

@@ -13,7 +13,7 @@ use crate::operation::{Operation, Who};
 #[repr(u8)]
 #[non_exhaustive]
 pub enum ServiceScope {
-    /// Run any user operation as any user.
+    /// Allows the service key to run any user operation on behalf of any user.
     ActAs = 1,
     /// Create, list and search users.
     Users = 2,
@@ -83,7 +83,7 @@ impl ServiceScopes {
         ServiceScope::ALL.iter().copied().filter(|scope| bits & *scope as u32 != 0).collect()
     }
 
-    /// The set as a bit mask.
+    /// Returns this set of service scopes as a bit mask.
     pub fn bits(self) -> u8 {
         self.0
     }

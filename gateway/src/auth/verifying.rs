@@ -23,7 +23,7 @@ const CALLER_TOKEN_TYPES: &[Purpose] = &[Purpose::Access, Purpose::Admin];
 pub struct PublicKeys {
     /// Keys for user tokens.
     pub token: Vec<[u8; 32]>,
-    /// Keys for admin tokens.
+    /// The public keys that verify admin tokens.
     pub admin: Vec<[u8; 32]>,
 }
 

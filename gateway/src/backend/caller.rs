@@ -30,7 +30,7 @@ impl Caller {
     pub const NOBODY: Caller =
         Caller { user: UserId(0), role: Role::User, session: 0, sign_outs: 0, connection: ConnectionId(0) };
 
-    /// Creates the caller that a token's claims identify. The caller is not tied to a connection.
+    /// Creates a `Caller` for the identity in a token's claims. It is not tied to a connection.
     pub fn of(claims: &Claims) -> Caller {
         let Claims { user, role, session, sign_outs, .. } = *claims;
         Caller { user, role, session, sign_outs, ..Caller::NOBODY }

@@ -89,7 +89,7 @@ impl EntryEncoder {
             let each = |&connection: &ConnectionId| heard.clone().map(move |number| (connection, number));
             self.pairs.extend(crowd.connections().iter().flat_map(each));
         }
-        // If there is only one subscriber list, the (recipient, record) pairs are already sorted.
+        // Sort the (recipient, record) pairs. If there is only one subscriber list, they are already in order.
         self.pairs.sort_unstable();
     }
 

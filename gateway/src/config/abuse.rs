@@ -71,7 +71,7 @@ pub struct AbuseConfig {
     pub address_requests: Rate,
     /// Rate limit on the messages from one IP address.
     pub address_messages: Rate,
-    /// Request bytes from one address.
+    /// Rate limit on the request bytes from one IP address.
     pub address_bytes: Rate,
     /// How long message sends may queue before the gateway sheds typing, presence and history requests. 0 disables load
     /// shedding.

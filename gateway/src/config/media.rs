@@ -55,7 +55,7 @@ pub struct S3Config {
     pub bucket: String,
     /// The region used in request signatures.
     pub region: String,
-    /// The access key id.
+    /// The access key id for the S3-compatible media store.
     pub key_id: String,
     /// A file containing the secret key.
     pub secret_key_file: PathBuf,

@@ -187,7 +187,7 @@ pub struct ClusterConfig {
 pub struct ClusterTlsConfig {
     /// PEM file with the cluster's CA certificate. Empty disables TLS between nodes.
     pub ca: PathBuf,
-    /// This node's certificate, PEM.
+    /// The path of this node's certificate, in PEM format.
     pub cert: PathBuf,
     /// PEM file with the private key of this node's certificate.
     pub key: PathBuf,
@@ -294,7 +294,7 @@ pub struct RetentionConfig {
 }
 
 impl RetentionConfig {
-    /// Converts the section to the policy type that the services use.
+    /// Converts this configuration section to the `RetentionPolicy` that the services use.
     pub fn policy(&self) -> RetentionPolicy {
         let age_ms = self.days.saturating_mul(24 * 3600 * 1000);
         RetentionPolicy { default: Retention { age_ms, records: self.records }, every: self.every.0 }

@@ -23,7 +23,7 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// Whether this is `*`.
+    /// Whether this is the wildcard `*`, which allows every origin.
     pub(crate) fn is_wildcard(&self) -> bool {
         self.text == WILDCARD
     }

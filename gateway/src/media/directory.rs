@@ -241,7 +241,7 @@ impl PartialUpload {
         why
     }
 
-    /// Rehashes the bytes received earlier, because the hash covers the whole file.
+    /// Hashes the bytes that were uploaded earlier, because the hash must cover the whole file.
     fn rehash(&mut self) -> io::Result<()> {
         let before = StoredFile { file: self.file.clone(), len: self.came };
         let mut seen = 0;

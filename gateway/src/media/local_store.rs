@@ -22,7 +22,7 @@ use super::signed_url::UrlKey;
 /// A function that returns where clients get the files that were uploaded to another node.
 pub(crate) type NodeAddressLookup = Arc<dyn Fn(NodeId) -> Address + Send + Sync>;
 
-/// Whether clients can reach a node's HTTP port, and at which URL.
+/// Whether clients can reach a node's HTTP port to transfer media files, and if so at which URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Address {
     /// The node is reachable at this base URL.
@@ -31,7 +31,7 @@ pub(crate) enum Address {
     Unadvertised,
     /// The node is not responding to the other nodes of the cluster.
     Away,
-    /// The node was removed, and this node has taken over its files.
+    /// The node that stored the file was removed from the cluster, and the local node has taken over its media files.
     Inherited,
     /// The node was removed from the cluster, and no other node took over its media files.
     GivenUp,

@@ -59,7 +59,7 @@ pub struct HeldDataDir {
 pub struct Identity {
     /// The node's id.
     pub node: NodeId,
-    /// The cluster's history id.
+    /// The cluster's history id, which identifies the timeline of its data. A restore starts a new timeline.
     pub history: HistoryId,
     /// Whether the data directory was created by `--dev`, and so holds accounts with published passwords.
     pub dev: bool,

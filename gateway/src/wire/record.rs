@@ -59,7 +59,7 @@ pub use KindFields as Said;
 pub struct KindFields {
     /// Set only if the record is a change of a group's membership.
     pub membership: Option<proto::Membership>,
-    /// Set for a recall record.
+    /// The details of the recall, if this record recalls a message.
     pub recalled: Option<proto::Recalled>,
     /// Set for a group change record.
     pub group: Option<proto::GroupEdited>,
@@ -158,7 +158,8 @@ struct MentionFields {
     extras: Option<Extras>,
 }
 
-/// Whether a record encoded by [`put_element`] mentions or replies to this user. The user's own records never count.
+/// Whether a record encoded by [`put_element`] mentions or replies to this user. Always false for records that the user
+/// sent.
 pub fn concerns(element: &[u8], user: UserId) -> bool {
     let mentions = record_byte_range(element).and_then(|(start, end)| MentionFields::decode(&element[start..end]).ok());
     mentions.is_some_and(|MentionFields { sender, extras }| {

@@ -27,7 +27,7 @@ pub fn records(source: &Told<'_>, records: &[Record]) -> Bytes {
     )
 }
 
-/// Builds the payload for users' presence as of `now`.
+/// Builds the webhook payload that reports users' presence (online status) as of `now`.
 pub fn presences(webhook: &str, presences: &[Presence], now: TimeMs) -> Bytes {
     let event = |one: &Presence| proto::WebhookEvent {
         r#type: "user.presence".into(),

@@ -64,7 +64,7 @@ pub enum EntriesError {
     /// The data is corrupt or truncated.
     #[error("at offset {offset}: {what}")]
     Bad {
-        /// Where the header or block begins.
+        /// The file offset at which the corrupt or truncated header or block begins.
         offset: u64,
         /// A description of the problem.
         what: &'static str,

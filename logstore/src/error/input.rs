@@ -11,7 +11,7 @@ pub enum InputError {
     /// (a seal) gets one number.
     #[error("invalid segment range: segment numbers {first} to {last}, log entries after {after} up to {upto}")]
     BadSpan {
-        /// The number of the first segment in the range.
+        /// The number of the first segment in the invalid range.
         first: SegmentOrdinal,
         /// The number of the last segment in the range. Segments are numbered in the order in which they were written
         /// from the journal.

@@ -45,7 +45,7 @@ pub enum Error {
         path: String,
         /// The file's format version.
         found: u32,
-        /// The newest version that this program reads.
+        /// The newest format version that this program can read.
         known: u32,
     },
     /// A file's content does not match its name.

@@ -56,7 +56,7 @@ pub trait DataFile: Send + Sync {
     }
     /// Makes all bytes written before the call durable, and returns how long the device took.
     fn sync_data(&self) -> io::Result<Duration>;
-    /// Bytes in the file.
+    /// Returns the length of the file in bytes.
     fn len(&self) -> io::Result<u64>;
     /// Whether the file is empty.
     fn is_empty(&self) -> io::Result<bool> {

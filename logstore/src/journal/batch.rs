@@ -11,7 +11,7 @@ use super::block::{BLOCK_HEADER_BYTES, BlockBuilder};
 use super::frame::{self, FrameHeader, FrameKind, frame_len};
 use super::{Completion, Entry, Vote};
 
-/// One operation to write, and its completion callback.
+/// A journal operation that is waiting to be written, and its completion callback.
 pub(crate) struct QueuedOperation {
     pub shard: ShardId,
     pub what: OperationKind,

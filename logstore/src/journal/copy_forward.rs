@@ -50,7 +50,7 @@ const SCAN_ENTRIES_MAX: usize = 1 << 15;
 pub(crate) struct CopyForwardQueue {
     read: VecDeque<Copy>,
     read_bytes: usize,
-    /// Whether a read job is running.
+    /// Whether a job is currently reading entries from an old journal file.
     reading: bool,
     walk: EntryCursor,
     /// The remaining budget, in bytes, for copying old entries to the newest journal file.

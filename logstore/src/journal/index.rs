@@ -199,7 +199,7 @@ impl EntryIndex {
         })
     }
 
-    /// The oldest file that holds an entry.
+    /// The number of the oldest journal file that still holds a log entry.
     pub fn oldest_file(&self) -> Option<u32> {
         self.files.first_key_value().map(|(file, _)| *file)
     }

@@ -70,7 +70,7 @@ pub struct JournalBlock<'a> {
     body: &'a [u8],
 }
 
-/// A frame of a block.
+/// One frame (a header and its payload) within a journal block.
 #[derive(Clone, Copy, Debug)]
 pub struct JournalFrame<'a> {
     /// The frame's byte offset in the file.
@@ -90,7 +90,7 @@ pub struct JournalFrame<'a> {
 /// The result of replaying all journal files.
 #[derive(Clone, Debug)]
 pub struct JournalReplay {
-    /// The resulting state of each shard.
+    /// The state of each shard's log after the journal has been replayed.
     pub shards: BTreeMap<ShardId, ShardLog>,
     /// The block at the end whose write was interrupted, if there is one.
     pub torn: Option<TornBlock>,

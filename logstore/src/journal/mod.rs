@@ -96,7 +96,7 @@ pub enum Refused {
 /// The maximum number of unreadable entries that are reported for a shard.
 const UNREADABLE_ENTRIES_REPORTED_MAX: usize = 8;
 
-/// The journal of a node; a cheap handle, clone it freely.
+/// A handle to a node's journal. It is cheap to clone.
 #[derive(Clone)]
 pub struct Journal {
     shared: Arc<Shared>,

@@ -43,7 +43,7 @@ pub(crate) struct ResumePoint {
     pub file: ReadyFile,
     /// The offset of the file's last block, the only one that might not be synced.
     pub last_block: u32,
-    /// The offset for the next block.
+    /// The file offset at which the next journal block will be written.
     pub offset: u32,
 }
 

@@ -33,7 +33,7 @@ const NEW_FILES_PER_PEAK_DECREMENT: u32 = 32;
 /// The journal's files.
 #[derive(Default)]
 pub(crate) struct Files {
-    /// Files that hold blocks, by number.
+    /// The journal files that contain written blocks, by file number.
     pub used: BTreeMap<u32, ReadyFile>,
     /// Files that are ready to be written, in order.
     pub ready: VecDeque<ReadyFile>,
@@ -259,13 +259,13 @@ pub(crate) fn start_preparing_spare_files(shared: &Arc<Shared>) {
     shared.options.executor.run(Box::new(move || job.run()));
 }
 
-/// Prepares one file on the caller's thread. Used on first startup and when the reserve is exhausted.
+/// Prepares one journal file on the caller's thread. Used on first startup, and when no spare files are left.
 pub(crate) fn prepare_file_blocking(shared: &Shared, number: u32) -> Result<ReadyFile> {
     create(shared, number, || Ok(()))
 }
 
-/// A job that prepares files. It clears `preparing` however it ends, so that nobody waits for a job that was dropped
-/// without running.
+/// A job that prepares spare journal files. It clears the `preparing` flag however it ends, even if it is dropped
+/// without running, so that nobody waits for it forever.
 struct PrepareFilesJob {
     shared: Arc<Shared>,
     ended: bool,

@@ -65,7 +65,7 @@ impl<'a> Scan<'a> {
         Ok(BlockHeader::decode(bytes, position, salt, room))
     }
 
-    /// `len` bytes at `offset`, or fewer at the end of the file.
+    /// Reads `len` bytes at `offset`. Returns fewer bytes if the file ends first.
     fn read_bytes_at(&mut self, offset: u64, len: usize) -> Result<&[u8]> {
         let inside = offset >= self.start && offset + len as u64 <= self.start + self.filled as u64;
         if !inside {

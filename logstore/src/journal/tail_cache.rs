@@ -98,7 +98,7 @@ impl TailCache {
         tail.get(usize::try_from(place).ok()?).cloned()
     }
 
-    /// The first cached index of a shard.
+    /// Returns the log index of a shard's oldest cached entry.
     pub fn first(&self, shard: ShardId) -> Option<LogIndex> {
         self.shards.get(&shard)?.front().map(|entry| entry.id.index)
     }

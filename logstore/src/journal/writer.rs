@@ -95,7 +95,7 @@ enum Step {
     /// No operation has arrived for a while.
     Idle,
     NextFile,
-    /// Wait for work, or until the time limit if there is one.
+    /// Wait until there is work to do, or until the timeout elapses if one is given.
     Wait(Option<Duration>),
     Close,
 }

@@ -38,7 +38,7 @@ pub struct DirectoryRow {
     pub first_time: TimeMs,
     /// The timestamp of the conversation's last record in the segment.
     pub last_time: TimeMs,
-    /// The number of the block that contains the conversation's first item.
+    /// The number of the segment block that contains the conversation's first record or trimmed range.
     pub block: u32,
     /// The offset at which the conversation starts in its first block, after decompression.
     pub offset: u32,
@@ -52,7 +52,7 @@ pub struct DirectoryRow {
 pub struct HeadRow {
     /// The conversation.
     pub conversation: ConversationId,
-    /// The seq of the conversation's newest record.
+    /// The seq_id of the conversation's newest record.
     pub seq: SeqId,
     /// The number of messages that count toward unread counts, up to and including the conversation's newest record.
     pub ordinal: Ordinal,

@@ -55,7 +55,7 @@ pub struct Counts {
     pub tombstones: u64,
     /// The number of blocks that hold the segment's changed state rows (its state delta).
     pub delta_blocks: u64,
-    /// The size of the state delta blocks before compression.
+    /// The uncompressed size of the blocks that hold the segment's changed state rows (its state delta).
     pub delta_raw_bytes: u64,
     /// The number of rows in the heads table (each conversation's latest `seq_id`), or `None` if the segment has no
     /// such table.

@@ -17,7 +17,7 @@ use crate::id::{ConversationId, LogIndex, SegmentOrdinal, ShardId};
 pub use crate::segment_id::{Identity, Level, Section, SegmentId};
 use crate::{Error, Result};
 
-/// The version this program writes, and the newest it reads.
+/// The segment format version that this program writes. It is also the newest version that it can read.
 pub(super) const VERSION: u32 = 1;
 pub(super) const HEADER_BYTES: usize = 64;
 pub(super) const FOOTER_BYTES: usize = 1024;
@@ -56,7 +56,7 @@ pub struct Span {
 }
 
 impl Section {
-    /// The sections a footer lists, in the order of the file.
+    /// The sections that a segment's footer lists, in the order in which they appear in the file.
     pub(super) const LISTED_IN_FOOTER: [Section; 11] = [
         Section::Records,
         Section::Delta,

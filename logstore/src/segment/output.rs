@@ -178,7 +178,7 @@ impl Spool {
         Ok(())
     }
 
-    /// Appends the section to the file.
+    /// Appends this buffered section to the segment file, and returns its location.
     pub(super) fn finish(self, out: &mut Output<'_>) -> Result<SectionExtent> {
         let (offset, len) = (out.offset(), self.len());
         if let Some(spilled) = &self.spilled {

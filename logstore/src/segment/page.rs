@@ -24,7 +24,7 @@ const ITEMS_RESERVED_MAX: u64 = 64;
 pub enum PageEnd {
     /// Start at the lowest seq_id and read forwards.
     Oldest,
-    /// Start at the last seq and read backwards.
+    /// Start at the last seq_id of the range and read backwards.
     Newest,
 }
 

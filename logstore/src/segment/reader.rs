@@ -31,7 +31,7 @@ use crate::id::{ConversationId, SeqId};
 use crate::io::{Context, DataFile, Disk, read_full};
 use crate::{Error, Result};
 
-/// An open segment; share it behind an `Arc`.
+/// An open segment file. Wrap it in an `Arc` to share it.
 pub struct Segment {
     disk: Arc<dyn Disk>,
     origin: Arc<SegmentFile>,

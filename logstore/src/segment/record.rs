@@ -40,7 +40,7 @@ pub struct SealedRecord {
     pub body: SealedBody,
 }
 
-/// A record's body, if it still exists.
+/// A stored record's body, or the fact that it has been removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SealedBody {
     /// The body's bytes. When read from a file, they share the buffer of the whole block, so copy them before keeping
@@ -51,7 +51,8 @@ pub enum SealedBody {
     Removed,
 }
 
-/// A range of consecutive trimmed records in one conversation. Only the range itself remains.
+/// A range of consecutive records that were trimmed (removed) from one conversation. Only a description of the range is
+/// stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TrimmedRange {
     /// The conversation.
@@ -189,7 +190,7 @@ impl Item {
         }
     }
 
-    /// The log index of the last record.
+    /// The log index of this record or, for a range of trimmed records, of the last record in the range.
     pub fn index(&self) -> LogIndex {
         match self {
             Item::Record(record) => record.index,

@@ -125,7 +125,7 @@ impl RecentSenders {
     }
 }
 
-/// Encodes records into successive blocks.
+/// Encodes records into a sequence of segment blocks.
 pub(super) struct RecordBlockWriter {
     shard: ShardId,
     pub(super) ids: Vec<u8>,
@@ -148,7 +148,7 @@ impl RecordBlockWriter {
         self.ids.len() + self.raw.len()
     }
 
-    /// An upper estimate of the block's length with this item added.
+    /// An upper bound on the block's length in bytes if `item` were added.
     pub(super) fn estimated_len_with_item(&self, item: &Item) -> usize {
         const ITEM_OVERHEAD_BYTES_MAX: usize = 150;
         let body = if let Item::Record(record) = item { record.body.len() } else { 0 };

@@ -20,7 +20,7 @@ pub(super) fn put_signed_difference(out: &mut Vec<u8>, from: u64, to: u64) {
     put(out, (distance << 1 ^ distance >> 63) as u64);
 }
 
-/// Reads from the front of a slice.
+/// A cursor that decodes values from the front of a byte slice.
 #[derive(Clone)]
 pub(super) struct Cursor<'a> {
     bytes: &'a [u8],

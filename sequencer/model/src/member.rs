@@ -11,7 +11,7 @@ pub struct Kept {
     pub marks: Marks,
     /// Records with a lower seq_id than this are hidden from the member.
     pub visible_from: SeqId,
-    /// The seq_id of the record that the member hid in the change being reported, or 0 if they hid none.
+    /// If the reported change is that the member hid a record, this is that record's seq_id. Otherwise it is 0.
     pub hidden: SeqId,
     /// The member's draft. Never an empty string.
     pub draft: Option<Arc<str>>,

@@ -7,7 +7,7 @@
 pub(crate) enum Plant {
     /// A deliberate bug for testing: a joining node becomes a voter without having caught up.
     PromoteBeforeCatchUp,
-    /// Injected bug: a node that rejoins with an empty disk keeps the ids of its lost replicas.
+    /// A bug injected for testing: a node that rejoins with an empty disk keeps the ids of its lost replicas.
     ReuseReplicaId,
     /// Injected bug: a node is removed from the cluster map, and deletes its data, while its replicas are still members
     /// of the shards.

@@ -31,7 +31,7 @@ pub struct ChangeProgress {
 pub enum ChangeStage {
     /// The node is being replaced, and no replacement has joined yet.
     AwaitingReplacement,
-    /// This node is copying the shards.
+    /// The node with this id is copying the shards' data from the other nodes.
     CatchingUp(NodeId),
     /// The shards are changing their voters or learners.
     ChangingMembers,
@@ -41,7 +41,7 @@ pub enum ChangeStage {
     Retiring,
     /// The node is in service, and is not undergoing any membership change.
     Active,
-    /// The node is drained.
+    /// The node is drained: it leads no shards and serves no clients.
     Drained,
     /// The node has left the cluster.
     Removed,

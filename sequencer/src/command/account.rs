@@ -43,7 +43,7 @@ pub enum People {
     SetStanding {
         /// The account.
         user: UserId,
-        /// The new status. Deletion is permanent.
+        /// The account's new status. A deleted account cannot be restored.
         standing: AccountStatus,
     },
     /// Sets a user's profile.

@@ -218,7 +218,7 @@ pub(crate) fn check(payload: &[u8]) -> Result<ValidatedBatch<'_>, Malformed> {
 pub(crate) struct ValidatedBatch<'a> {
     /// The entry's timestamp, from the clock of the node that proposed it.
     pub time: TimeMs,
-    /// Number of commands not yet yielded.
+    /// The number of commands that have not been read yet.
     pub count: u32,
     /// The total number of sends in the payload.
     pub send_count: usize,
@@ -243,7 +243,7 @@ impl<'a> ValidatedBatch<'a> {
 
 /// A command as passed to the state machine: either a zero-copy view of a `Send`, or a decoded command.
 pub(crate) enum CommandView<'a> {
-    /// A send command, read directly from the payload without copying.
+    /// A send command, which is read in place from the log entry's payload, without copying.
     Send(SendView<'a>),
     /// Any other command, fully decoded.
     Other(Command),

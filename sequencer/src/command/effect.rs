@@ -57,7 +57,8 @@ pub enum Effect {
         home_of: UserId,
         /// Whether the user `home_of` allows the participant with the lower user id to send messages.
         low_may_send: bool,
-        /// Whether the user `home_of` allows the participant with the higher user id to send messages.
+        /// Whether the participant in the `home_of` field allows messages from whichever of the two participants has
+        /// the higher user id.
         high_may_send: bool,
         /// Whether an account exists for the user id in the field `home_of`.
         exists: bool,

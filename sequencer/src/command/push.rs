@@ -43,7 +43,7 @@ layouts! {
 }
 
 impl TokenChange {
-    /// The user whose tokens change.
+    /// The user whose push notification tokens are changed.
     pub fn user(&self) -> UserId {
         match self {
             TokenChange::Register { user, .. } | TokenChange::Drop { user, .. } => *user,

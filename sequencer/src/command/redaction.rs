@@ -16,7 +16,7 @@ pub enum Redaction {
     Row {
         /// The erased user.
         user: UserId,
-        /// The key of a row that may hold user-written text; see [`Key::may_hold_words`].
+        /// The key of a state row that may hold text written by a user; see [`Key::may_hold_words`].
         key: Key,
         /// Hashes of texts that the user wrote. They identify the user's text in fields that do not record an author.
         texts: Vec<u64>,

@@ -123,7 +123,7 @@ impl StoredVote {
         Some(StoredVote { vote, owed, generation })
     }
 
-    /// The vote that is stored with a shard's log, if there is a valid one.
+    /// Returns the Raft vote that is stored with a shard's log, or `None` if there is no valid one.
     pub(crate) fn of(log: &ShardLog) -> Option<StoredVote> {
         StoredVote::decode(&log.vote.as_ref()?.0)
     }

@@ -103,7 +103,7 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
     }
 }
 
-/// A client for one peer.
+/// The Raft network client for one other node.
 pub(crate) struct Peer {
     to: Replica,
     transport: Option<Arc<dyn Transport>>,

@@ -52,7 +52,8 @@ const QUORUM_TIMEOUT: Duration = Duration::from_millis(LEASE_MS + 100);
 /// Extra time to wait after the leader's lease expires before starting an election. Voters refuse to vote while they
 /// consider the lease valid, so without it the first attempt could fail.
 const LEASE_MARGIN_MS: u64 = 20;
-/// Voters of a group start elections in ranked order. Each rank adds this much to the election timeout.
+/// The voters of a Raft group are ranked, so that they do not all start elections at once. Each rank adds this many
+/// milliseconds to a voter's election timeout.
 const ELECTION_DELAY_PER_RANK_MS: u64 = 200;
 /// Caps the rank that is used to compute a voter's election timeout. Ranks start at 0, so all voters from the third on
 /// get the same extra delay.

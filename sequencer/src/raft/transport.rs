@@ -120,7 +120,7 @@ pub(crate) type ErasedUptoByShard = BTreeMap<ShardId, LogIndex>;
 pub enum PendingReason {
     /// The replica is still removing the erased data from its files.
     Cleaning,
-    /// The replica's node does not respond.
+    /// The node that holds the replica does not respond.
     Unreachable,
     /// The replica's node runs a release that cannot confirm erasures.
     OldRelease,

@@ -50,7 +50,7 @@ impl ReplicaReport {
         ReplicaReport { applied: group.applied_index(), ..report }
     }
 
-    /// Reports on a replica that is not running, from its files.
+    /// Builds the report for a replica that is not running, by reading its files.
     pub(crate) async fn from_stored_replica(journal: &Journal, shard: ShardId) -> Result<ReplicaReport> {
         let files = journal.clone();
         let voter_sets = runtime::blocking(move || read_voter_sets(&files, shard)).await;

@@ -17,7 +17,8 @@ use crate::redaction::any_record_with_body;
 /// rows.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RedactionRules {
-    /// For each record, the copied texts to remove from its body, each identified by its part number.
+    /// For each record, the parts of its body to remove because they copy an erased user's text. Each part is
+    /// identified by its number.
     pub(crate) records: BTreeMap<(ConversationId, SeqId), BTreeSet<u64>>,
     /// Encoded keys of the rows to drop. Each row has a newer version in a later segment. Compaction writes a tombstone
     /// in place of the dropped row, and readers still see the newer version. Without the tombstone, an even older

@@ -5,7 +5,7 @@ use logstore::segment::{PageEnd, PageRequest, SealedRecord, Segment};
 
 use crate::Result;
 
-/// Bytes of bodies read per page.
+/// How many bytes of record bodies a scan reads at a time.
 const PAGE_BYTES: usize = 256 << 10;
 
 /// Whether any record in a conversation's seq_id range still has its body and matches the predicate `of`.

@@ -72,7 +72,7 @@ pub struct NewShards {
     pub window_from: TimeMs,
     /// The highest record id in the data that the new shards will hold.
     pub last_record: ServerMsgId,
-    /// The highest id of an account in the content.
+    /// The highest user id in the data that the new shards will hold.
     pub last_user: UserId,
 }
 

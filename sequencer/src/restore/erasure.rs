@@ -27,7 +27,7 @@ use crate::{Error, Redaction, Result};
 
 pub use crate::redaction::Erased;
 
-/// Returns the erasures recorded in a segment. Reads files.
+/// Reads from disk the user erasures that are recorded in a segment.
 pub fn noted(segment: &Arc<Segment>) -> Result<Erased> {
     let shard = segment.span().shard;
     let mut erased = Erased::new();

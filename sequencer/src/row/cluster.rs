@@ -207,7 +207,7 @@ impl ClusterMap {
         self.removed.iter().any(|removed| removed.node == node)
     }
 
-    /// Whether the plan makes this node a voter of the data shards.
+    /// Whether the replica placement plan makes this node a Raft voter in the data shards.
     pub fn is_voter(&self, node: NodeId) -> bool {
         self.plan.voters.iter().any(|voter| voter.node() == node)
     }
@@ -265,7 +265,7 @@ impl NodeState {
         matches!(self, NodeState::Draining | NodeState::Drained | NodeState::Retiring)
     }
 
-    /// The state's name, as operators see it.
+    /// The name of this state as it is shown to operators.
     pub fn name(self) -> &'static str {
         match self {
             NodeState::Joining => "joining",
@@ -283,7 +283,7 @@ impl Plan {
         if shard == ShardId::META { &self.meta_voters } else { &self.voters }
     }
 
-    /// Whether the Raft membership of `shard` has yet to match this plan.
+    /// Whether the Raft membership of `shard` still has to be changed to match this replica placement plan.
     pub(crate) fn is_pending(&self, shard: ShardId) -> bool {
         self.pending.binary_search(&shard).is_ok()
     }

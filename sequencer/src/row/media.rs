@@ -17,11 +17,11 @@ pub struct MediaRow {
     pub about: Arc<MediaAbout>,
     /// The node that stores or will store the file's bytes, or 0 for a store shared by all nodes.
     pub place: NodeId,
-    /// Whether the file's bytes have been uploaded.
+    /// Whether the media file's content has been uploaded.
     pub is_uploaded: bool,
     /// When the file's upload expires.
     pub until: TimeMs,
-    /// Whether the file's bytes are being deleted.
+    /// Whether the media file's content is being deleted from the media store.
     pub is_leaving: bool,
     /// The time since which nothing has referred to the file. Meaningful only while the file is unreferenced.
     pub idle_since: TimeMs,

@@ -21,7 +21,7 @@ pub struct PushToken {
     pub device: String,
 }
 
-/// The tokens stored under one key, oldest first.
+/// A list of push notification tokens that are stored under one row key, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct PushTokensRow(pub Vec<PushToken>);
 
@@ -74,7 +74,7 @@ pub struct Token {
     pub token: String,
 }
 
-/// Shows only the provider, because the token is confidential.
+/// The debug output shows only the push provider, because the token is confidential.
 impl fmt::Debug for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Token").field("provider", &self.provider).finish_non_exhaustive()

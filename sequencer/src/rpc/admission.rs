@@ -54,7 +54,7 @@ pub struct Admission {
     pub generation: u32,
     /// The number of data shards.
     pub shards: u16,
-    /// The cluster's format level.
+    /// The cluster's storage format version (level).
     pub level: Level,
     /// The cluster's nodes, including the joining one.
     pub peers: PeerList,
@@ -66,7 +66,8 @@ pub(crate) struct JoinCall {
     pub(crate) request: JoinRequest,
     /// The node that the caller's certificate was issued to. `None` without TLS.
     pub(crate) certified: Option<NodeId>,
-    /// Set if the caller is a member that has lost its replicas: the key under which the cluster knows it.
+    /// If the caller is a cluster node that has lost its replicas and is rejoining, the old key by which the cluster
+    /// identifies it.
     pub(crate) former_key: Option<u128>,
 }
 

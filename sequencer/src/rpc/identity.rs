@@ -133,7 +133,7 @@ impl ClusterIdentity {
         self.peering.node
     }
 
-    /// This node's entry in its own cluster file.
+    /// This node's entry in the node list of its local cluster file.
     pub(crate) fn own(&self) -> Option<&ClusterNode> {
         self.peering.nodes.iter().find(|one| one.node == self.node())
     }

@@ -114,8 +114,8 @@ impl FormatLevelHeaders {
         metadata.insert(SUPPORTED_LEVEL_HEADER, MetadataValue::from(Level::NEWEST.0));
     }
 
-    /// Reads the caller's level headers, and checks that the caller and this node (at level `own`) support each other's
-    /// level.
+    /// Reads the storage format level from the caller's request headers, and checks that the caller and this node
+    /// support each other's level. `own` is this node's level.
     pub(super) fn read_and_validate(own: Level, metadata: &MetadataMap) -> Result<FormatLevelHeaders, Status> {
         let level = parse_level_header(metadata, LEVEL_HEADER)?.ok_or_else(|| invalid_header_status(LEVEL_HEADER))?;
         let known = parse_level_header(metadata, SUPPORTED_LEVEL_HEADER)?.unwrap_or_default();

@@ -45,7 +45,7 @@ impl PeerList {
     }
 }
 
-/// Stores a peer list durably. It may block.
+/// A callback that durably stores the list of the cluster's nodes. It may block.
 pub type StorePeers = dyn Fn(&PeerList) -> io::Result<()> + Send + Sync;
 
 /// Holds the newest known [`PeerList`], and the addresses that peers have announced. Cheap to clone.

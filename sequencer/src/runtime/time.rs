@@ -57,7 +57,7 @@ impl openraft::Instant for Instant {
 impl Add<Duration> for Instant {
     type Output = Instant;
 
-    /// Saturates at 584 years after the start of the process or simulation.
+    /// Adds a duration. The result is capped at 584 years after the start of the process or simulation.
     fn add(self, duration: Duration) -> Instant {
         Instant::from_duration_since_start(self.since_start().saturating_add(duration))
     }

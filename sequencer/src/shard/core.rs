@@ -187,7 +187,7 @@ impl ShardCore {
         &self.staging
     }
 
-    /// Changes which parts of the state are in memory. `change` must not alter the logical state.
+    /// Runs `change` on the shard's state. `change` may alter which rows are held in memory, but not the logical state.
     pub(crate) fn with_state(&self, change: impl FnOnce(&mut ShardState)) {
         change(&mut self.state.write().0);
     }

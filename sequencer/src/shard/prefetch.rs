@@ -137,7 +137,7 @@ impl ShardCore {
         Ok(())
     }
 
-    /// Spawns every load that is ready to start.
+    /// Starts every pending read of state rows from disk that is ready to run.
     fn spawn_loads(self: &Arc<Self>) {
         while let Some(job) = self.prefetcher().next_load() {
             runtime::spawn(self.clone().run_load(job));

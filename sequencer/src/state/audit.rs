@@ -14,7 +14,7 @@ use super::conversation::direct::empty_direct_conversation_row;
 use crate::row::{AuditLog, Floor, MessageKey, News, SYSTEM_USER, SignalBody};
 use crate::{Applied, Outcome, Refusal, Retention};
 
-/// The number of entries between two trims of a full audit log.
+/// Once the audit log is full, its oldest entries are removed each time this many new entries have been added.
 const TRIM_INTERVAL: u64 = 1000;
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 

@@ -51,7 +51,8 @@ impl ShardState {
         Ok(Outcome::Done)
     }
 
-    /// Records a friendship change decided on this shard, and sends it to the other user's home shard.
+    /// Records a friendship change decided on this shard, and sends it to the shard that stores the other user's
+    /// account.
     fn record_and_forward_friend_change(&mut self, here: Befriended, out: &mut Applied) {
         let there = Befriended { user: here.peer, peer: here.user, ..here.clone() };
         self.emit(ConversationId::system(there.user), Effect::Befriended(Box::new(there)), out);

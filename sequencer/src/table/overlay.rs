@@ -167,7 +167,7 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         }
     }
 
-    /// Sets the row of a key.
+    /// Stores `row` under `key`.
     pub fn insert(&mut self, key: K, row: V) {
         let hash = self.hasher.hash_one(&key);
         self.current.insert(hash, key, row, |k| self.hasher.hash_one(k));

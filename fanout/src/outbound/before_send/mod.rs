@@ -44,7 +44,7 @@ pub struct Question {
     pub sender: UserId,
     /// The message.
     pub message: Outgoing,
-    /// For an edit, the message being edited. 0 for a new message.
+    /// For an edit, the seq_id of the message being edited. 0 for a new message.
     pub edits: SeqId,
 }
 
@@ -60,7 +60,7 @@ pub enum Verdict {
     },
 }
 
-/// A pre-send hook implementation.
+/// An implementation of the pre-send hook, which checks messages before they are stored.
 pub trait Judge: Send + Sync {
     /// Returns one verdict per message, in order, or `None` if the response is missing or invalid.
     ///

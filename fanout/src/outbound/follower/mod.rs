@@ -44,7 +44,7 @@ pub(crate) struct LogReader {
     needed: RecordFilter,
 }
 
-/// Selects which missed records a log follower needs to read when it catches up.
+/// Selects which missed records a log consumer (push notifications or a webhook) needs to read when it catches up.
 #[derive(Clone, Copy, Debug)]
 struct RecordFilter {
     /// Records older than this time may be skipped.

@@ -49,7 +49,7 @@ pub struct Bounds {
     pub within: Duration,
     /// Maximum size of a request body.
     pub request_bytes: usize,
-    /// Maximum bytes read of a response body.
+    /// The maximum number of bytes that are read from a response body.
     pub answer_bytes: usize,
 }
 

@@ -32,7 +32,7 @@ impl Rules {
         self.0.is_empty()
     }
 
-    /// Whether any rule inspects the body.
+    /// Whether any rule inspects the JSON body of the response.
     pub fn need_json(&self) -> bool {
         self.0.iter().any(|rule| matches!(rule, Rule::Field(..)))
     }
@@ -57,7 +57,7 @@ fn parse_rule(text: &str) -> Result<Rule, String> {
     }
 }
 
-/// Looks up a dotted path such as `a.0.b`.
+/// Returns the JSON value at a dotted path such as `a.0.b`.
 pub(in crate::outbound) fn json_field_at_path<'a>(json: &'a Value, path: &str) -> Option<&'a Value> {
     path.split('.').try_fold(json, |inside, step| match inside {
         Value::Array(items) => items.get(step.parse::<usize>().ok()?),

@@ -350,7 +350,7 @@ impl Hooks {
         }
     }
 
-    /// Checks that a client can be created for the hook's URL and secret.
+    /// Checks that an HTTP client can be created with the webhook's URL and secret.
     fn check_hook_url_and_secret(&self, hook: &Hook) -> Result<(), RequestError> {
         if hook.url.len() + hook.secret.len() > URL_AND_SECRET_BYTES_MAX {
             return Err(RequestError::new(

@@ -31,7 +31,7 @@ const ESZETT_SUBSTITUTIONS_MAX: usize = 3;
 pub enum NameMatch {
     /// The two names are identical, character for character.
     Exact,
-    /// Equal once normalized and lowercased.
+    /// The two names are equal after both are normalized and lowercased.
     Lowercased,
     /// The names are equal after full Unicode case folding, as done by [`fold_name`].
     Folded,
@@ -114,7 +114,7 @@ fn lowercase_spellings(folded: &str) -> Vec<String> {
     spellings
 }
 
-/// Removes repeated keys and keeps the order.
+/// Removes duplicate keys, and keeps the remaining keys in their original order.
 fn dedup_keys(keys: Vec<String>) -> Vec<String> {
     keys.into_iter().fold(Vec::new(), |mut kept, key| {
         if !kept.contains(&key) {

@@ -1,4 +1,4 @@
-//! The conversation list, and opening 1:1s.
+//! Lists a user's conversations, and opens 1:1 conversations.
 
 pub(super) mod direct;
 mod order;

@@ -28,10 +28,10 @@ pub struct Removals {
     default: OnceLock<Retention>,
 }
 
-/// The result of a trim.
+/// The result of trimming a conversation, which removes its oldest records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TrimDone {
-    /// The conversation's new first seq_id.
+    /// The conversation's first seq_id after the trim. All earlier records have been removed.
     pub before: SeqId,
     /// The number of messages that this trim removed, or 0 if they had already been removed. Other records are not
     /// counted.

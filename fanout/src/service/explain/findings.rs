@@ -68,7 +68,7 @@ pub struct Recipient {
     pub findings: Vec<Finding>,
 }
 
-/// The facts about a message that are the same for all users.
+/// The properties of a message that do not depend on which user is being examined.
 #[derive(Clone, Debug)]
 pub(super) struct MessageFacts {
     pub seq: SeqId,

@@ -30,7 +30,7 @@ pub enum ExplainedUsers {
     One(UserId),
     /// Up to `limit` current and former members whose ids are above `after`.
     Members {
-        /// The last user of the previous page.
+        /// The id of the last user on the previous page. This page starts after that id.
         after: UserId,
         /// The page size.
         limit: usize,

@@ -34,7 +34,7 @@ impl Conversations {
         self.propose_setting(user, conversation, PersonalChange::Clear { upto, ordinal }).await
     }
 
-    /// Hides one record from the user.
+    /// Hides one record from this user only.
     pub async fn hide(&self, user: UserId, conversation: ConversationId, seq: SeqId) -> Result<(), RequestError> {
         self.propose_setting(user, conversation, PersonalChange::Hide(seq)).await
     }

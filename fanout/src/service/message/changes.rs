@@ -16,7 +16,7 @@ use crate::service::{
 };
 use crate::{Code, RequestError, extras};
 
-/// A page of a message's versions.
+/// One page of a message's edit history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VersionsPage {
     /// The versions, oldest first, starting with the original. Each has the seq_id and time of the record that holds

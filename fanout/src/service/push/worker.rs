@@ -305,7 +305,8 @@ impl PushContext {
         })
     }
 
-    /// If all these devices or their providers are paused, returns when the first pause ends.
+    /// Returns the time at which the first of these devices may be notified again, if sending is paused for every one
+    /// of them or for its push provider.
     fn resume_time_if_all_devices_paused(&self, tokens: &[PushToken], now: TimeMs) -> Option<TimeMs> {
         let backoff = self.backoff.lock();
         let rests: Option<Vec<TimeMs>> =

@@ -73,7 +73,7 @@ impl Error {
     }
 }
 
-/// The cause of a TLS failure with a reachable server.
+/// The reason why TLS failed although the server was reachable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TlsProblem {
     /// The server responded with something other than TLS.
@@ -91,7 +91,7 @@ pub enum TlsProblem {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}: {message}", self.name())]
 pub struct Refusal {
-    /// The numeric error code. It may be newer than the codes in [`Code`].
+    /// The numeric error code. A newer server may send a code that [`Code`] does not list.
     pub number: u32,
     /// A human-readable description.
     pub message: String,

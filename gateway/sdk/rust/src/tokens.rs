@@ -23,7 +23,7 @@ pub struct RefreshingTokens {
 }
 
 impl RefreshingTokens {
-    /// Starts from `tokens`, and refreshes them at `server`.
+    /// Creates a token source that initially holds `tokens`, and gets new ones from `server` when they need refreshing.
     pub fn new(server: &str, options: Options, tokens: Tokens) -> RefreshingTokens {
         RefreshingTokens { server: server.into(), options, current: Mutex::new(tokens), on_refresh: Box::new(|_| {}) }
     }

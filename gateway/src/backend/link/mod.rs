@@ -78,7 +78,8 @@ const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// Timeout for the reply to a keep-alive ping.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The metadata key that ties a stream to its gateway. The value is a per-link number, in hexadecimal.
+/// The gRPC metadata key that identifies which gateway link a stream belongs to. The value is the link's number, in
+/// hexadecimal.
 const LINK_ID_METADATA_KEY: &str = "skein-link";
 
 const HELLO_METHOD_PATH: &str = "/skein.Core/Hello";

@@ -84,7 +84,8 @@ fn raw_connection_ids(connections: Vec<ConnectionId>) -> Vec<u64> {
 /// Rebuilds the subscriber lists of large groups from deltas, on the gateway.
 #[derive(Default)]
 pub(super) struct SubscriberDecoder {
-    /// For each conversation, the recipients of its previous record. The next delta is applied to this list.
+    /// For each conversation, the recipients of its previous record. The next additions and removals are applied to
+    /// this list.
     known: HashMap<[u64; 2], Arc<LargeGroupSubscribers>>,
 }
 

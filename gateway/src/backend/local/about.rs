@@ -81,8 +81,8 @@ impl NodeInfo {
         self.node
     }
 
-    /// Publishes this node's metadata to the cluster, unless the cluster already has it. Retries for as long as the
-    /// sequencer exists.
+    /// Publishes this node's zone, roles, version and media details as cluster metadata, unless they are already
+    /// stored. Keeps retrying for as long as the `Sequencer` exists.
     pub async fn tell(self, sequencer: Weak<Sequencer>) {
         let known = NodeMetadata {
             zone: self.zone,

@@ -32,7 +32,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(600);
 /// The name under which the audit log records actions by the admin key and by the tokens that it signs.
 const ADMIN_ACTOR: &str = "admin";
 
-/// When each sampled operation was last recorded.
+/// For each operation that the audit log records only periodically, the time when it was last recorded.
 #[derive(Default)]
 pub(crate) struct LastAuditTimeByOperation(Mutex<HashMap<Operation, Instant>>);
 

@@ -31,7 +31,7 @@ const GATEWAY_REMOVAL_DELAY: Duration = Duration::from_secs(1);
 /// Changes in a gateway's message rate are ignored below this many messages per second.
 const SIGNIFICANT_MESSAGE_RATE_MIN: u64 = 100;
 
-/// The status that a gateway reports.
+/// The status that a gateway reports about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ReportedStatus {
     /// The address that clients connect to.

@@ -147,7 +147,8 @@ impl Routes {
         parts
     }
 
-    /// Returns the direct link to the leader or, until that link is open, the link used for live deliveries.
+    /// Returns the direct link to the shard's leader. Until that link is open, returns the link used for live
+    /// deliveries instead.
     fn leader_link_or_fallback(
         self: &Arc<Self>,
         state: &mut State,

@@ -68,7 +68,7 @@ pub struct MemoryPlan {
     source: &'static str,
     system: SystemMemory,
     explicit: BTreeSet<&'static str>,
-    /// The configuration as the operator wrote it, before the budget is applied.
+    /// The configuration as the operator wrote it, before its sizes are adjusted to fit the memory budget.
     config: Config,
 }
 

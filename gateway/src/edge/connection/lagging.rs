@@ -43,7 +43,7 @@ impl LaggingSet {
         word.load(Ordering::Relaxed) & bit != 0
     }
 
-    /// Marks a connection as lagging. It must not be marked already.
+    /// Marks a connection as lagging behind live delivery. The connection must not be marked already.
     pub(super) fn add(&self, connection: ConnectionId) {
         let (word, bit) = self.bitmap_word_and_mask(connection);
         word.fetch_or(bit, Ordering::Relaxed);

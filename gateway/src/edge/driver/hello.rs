@@ -23,7 +23,8 @@ use crate::wire::{convert, proto};
 /// How long to wait for confirmation that a session is still valid. After that the client is admitted, and the session
 /// is checked later.
 pub(super) const SESSION_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
-/// Retry delay for a user whom a drained node turns away.
+/// How long a client is told to wait before retrying when this node refuses it because the node is drained (out of
+/// service).
 const DRAINED_RETRY_AFTER: Duration = Duration::from_millis(500);
 /// The capability with which a client opts out of `receipts` pushes.
 const CAPABILITY_WITHOUT_RECEIPTS: &str = "without_receipts";

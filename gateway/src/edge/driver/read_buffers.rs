@@ -111,7 +111,7 @@ impl ReadBuffers {
         }
     }
 
-    /// Frees the buffers, except one that holds a partial frame.
+    /// Frees the read buffers, but keeps any buffer that holds a partly received frame.
     pub(super) fn shrink(&mut self) {
         self.resting = VecDeque::new();
         self.size = BUFFER_BYTES_MIN;

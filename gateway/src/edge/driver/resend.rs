@@ -41,7 +41,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_millis(200);
 const BATCH_MESSAGES_MAX: usize = 256;
 const BATCH_BYTES_MAX: usize = 64 << 10;
 
-/// A send request whose messages can be decoded again for a resend.
+/// A send request whose messages can be decoded again when they have to be resent.
 pub(super) trait Request {
     /// Returns the request's messages that were to be forwarded to the shards, in order.
     fn messages(&self) -> Vec<Outgoing>;
@@ -409,7 +409,7 @@ fn is_temporary(outcome: &SendOutcome) -> bool {
     outcome.as_ref().is_err_and(is_temporary_fault)
 }
 
-/// Whether the refused message may be accepted on a retry, in which case later messages must not overtake it.
+/// Whether a message refused with this error may be accepted on a retry. If so, later messages must not overtake it.
 fn is_temporary_fault(fault: &RequestError) -> bool {
     should_resend(fault)
         || fault.is_of_the_moment()

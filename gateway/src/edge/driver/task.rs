@@ -81,7 +81,7 @@ enum ConnectionEvent {
     Received,
     /// A `hello` or `token.renew` was answered. Holds the claims of the connection's new token, if it has one.
     Greeted(Option<Claims>),
-    /// A pause in reading has ended.
+    /// Reading from the client was paused, and the pause has ended.
     Resumed(ResumeAction),
     /// The client has closed the connection.
     Gone,

@@ -31,7 +31,7 @@ pub(crate) struct ShardProbe {
     pub took_ms: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Problems that do not stop the shard from committing.
+    /// Descriptions of the shard's problems that do not stop it from committing log entries.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub troubles: Vec<String>,
 }
@@ -82,7 +82,7 @@ impl Readiness {
         self.explain_by(move || Some(what.clone()));
     }
 
-    /// Sets the function that reports what the process is waiting for.
+    /// Sets the callback that describes what the process is waiting for before it can become ready.
     pub fn explain_by(&self, waits: impl Fn() -> Option<String> + Send + Sync + 'static) {
         *self.waits.lock() = Box::new(waits);
     }

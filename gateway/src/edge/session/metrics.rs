@@ -23,7 +23,8 @@ pub(crate) struct GatewayMetrics {
     deliveries: Counter,
     pub(crate) frames_rejected: Counter,
     requests_refused: Counter,
-    /// The counters of each error code. They exist from the start, so that `rate()` sees a code's first occurrence.
+    /// The counters of refusals, by error code. All are created at startup, so that the Prometheus `rate()` function
+    /// sees a code's first occurrence.
     refusals: HashMap<Code, Refusals>,
     send_latency: Histogram,
     sends_in_time: Counter,

@@ -29,7 +29,7 @@ const WAKEUPS_PER_YIELD: usize = 6;
 /// Maximum delay of output that is not urgent.
 const NON_URGENT_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// The connections that must be woken to write the records of one log entry.
+/// The connections whose I/O tasks must be woken, so that they send one log entry's records to their clients.
 #[derive(Default)]
 pub(super) struct Wakeups {
     woken: usize,

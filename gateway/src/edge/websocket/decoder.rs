@@ -48,7 +48,7 @@ pub(super) struct Decoder {
     encoding: Encoding,
     header: [u8; HEADER_BYTES_MAX],
     header_bytes: usize,
-    /// The frame whose payload is arriving.
+    /// The state of the WebSocket frame whose payload is currently being received.
     payload: Option<Payload>,
     /// The number of bytes received so far of a fragmented WebSocket message. Tracked until the message's last fragment
     /// begins.

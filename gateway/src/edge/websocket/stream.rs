@@ -53,7 +53,7 @@ enum Input {
     Open,
     /// The client has sent a close frame, or closed its socket.
     Ended,
-    /// The client has sent invalid input, but the connection has not started to close yet.
+    /// The client has sent invalid input, and the connection has not yet started to close.
     Invalid(Box<Violation>),
     /// The connection is closing because of invalid input.
     Rejected(Box<Violation>),

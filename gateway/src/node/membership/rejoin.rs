@@ -134,7 +134,8 @@ impl PreparedNode {
         })
     }
 
-    /// Checks that an answer admits this node to its own cluster.
+    /// Checks that the response to a join request admits this node, under its existing id, to the cluster that it
+    /// already belongs to.
     fn own_admission(&self, member: &Member, joined: Joined) -> Result<Admission, StartError> {
         match joined {
             Joined::Running(admission)

@@ -141,7 +141,7 @@ impl FaultyDisk {
         self.lock_state().syncs
     }
 
-    /// Sets the time that file syncs report to have taken. They still return at once.
+    /// Sets the duration that file syncs report as their elapsed time. The syncs still return immediately.
     pub fn report_sync_time(&self, time: Duration) {
         self.lock_state().sync_time = time;
     }

@@ -9,7 +9,7 @@ use super::field::{Expected, Field};
 use super::{GroupEdited, GroupSet, Joining};
 use crate::Level;
 
-/// Prefix of a record body: version 1 and reserved bytes.
+/// The first bytes of a group change record's body: the format version (1) and three reserved bytes.
 const BODY_PREFIX: [u8; 4] = [1, 0, 0, 0];
 
 impl GroupEdited {

@@ -21,7 +21,7 @@ pub struct ForwardedMessage {
     /// When the original message was sent, by the timestamp of its log entry.
     #[prost(uint64, tag = "2")]
     pub sent_at_ms: u64,
-    /// The record kind of the original message.
+    /// The record kind (text, image and so on) of the original message that was forwarded.
     #[prost(uint32, tag = "3")]
     pub kind: u32,
     /// The message's content at the time it was forwarded.

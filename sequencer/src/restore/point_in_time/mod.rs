@@ -48,7 +48,7 @@ pub struct Reached {
     /// The shard's final `Seal` command, which wrote the restored state to a segment file. The restored shard's log
     /// continues after that entry.
     pub planted: Planted,
-    /// The last entry of the original log that the restored shard applied.
+    /// The index of the last entry of the original log that the restored shard has applied.
     pub upto: LogIndex,
     /// The log time at entry `upto`.
     pub time: TimeMs,

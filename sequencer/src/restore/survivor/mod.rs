@@ -111,8 +111,8 @@ fn flush_shard_logs_to_segments(disk: &Arc<dyn Disk>) -> Result<(Vec<LogEnd>, Ve
     Ok((logs.into_values().collect(), damage.found.iter().map(ToString::to_string).collect()))
 }
 
-/// Applies the rest of one shard's log and writes it to a segment file. Also returns the shards listed in its table of
-/// hash buckets.
+/// Applies the rest of one shard's log and writes it to a segment file. Also returns the shards named in that shard's
+/// routing table, which assigns hash buckets to shards.
 fn seal_log(disk: &Arc<dyn Disk>, journal: &Journal, shard: ShardId) -> Result<(LogEnd, Vec<ShardId>)> {
     let mut replica = ReplayedShard::open(disk, shard)?;
     apply_journal(&mut replica, journal, shard)?;

@@ -48,7 +48,7 @@ pub(crate) trait StateRow: Sized {
         f.expected("row version 1, the only version of this kind of row")
     }
 
-    /// Whether the row holds import progress.
+    /// Whether this row stores the progress of an import. The default implementation returns false.
     fn has_import(&self) -> bool {
         false
     }

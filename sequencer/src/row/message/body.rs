@@ -65,6 +65,6 @@ pub struct MembershipBody {
     pub joined: Vec<UserId>,
     /// The users who left the group.
     pub left: Vec<UserId>,
-    /// The new owner if the previous one left, or 0 if ownership is unchanged.
+    /// The group's new owner if the previous owner left, or 0 if ownership is unchanged.
     pub owner: UserId,
 }

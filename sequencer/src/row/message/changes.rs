@@ -37,7 +37,7 @@ pub struct Changed {
 /// A reaction and its count.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Reaction {
-    /// An emoji or a short word.
+    /// The reaction itself: an emoji or a short word.
     pub text: String,
     /// The number of users who have this reaction.
     pub count: u32,

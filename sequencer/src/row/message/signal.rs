@@ -91,7 +91,7 @@ pub struct SignalBody {
     pub id: ClientMsgId,
     /// The other user concerned, or 0 for none.
     pub about: UserId,
-    /// The text sent with a request, or the name of an application-defined notification.
+    /// The text sent with a request (such as a friend request), or the name of an application-defined notification.
     pub text: String,
     /// The payload of an application-defined notification, or the id of the group that the notification is about.
     pub content: Bytes,

@@ -39,7 +39,8 @@ impl Erasures {
     /// erasure is in progress until the segments that it affects have been rewritten.
     pub const MAX: usize = 1024;
 
-    /// Wraps a list. `None` if it is unsorted or too long.
+    /// Creates the list of erasures. Returns `None` if `list` is not in strictly ascending user order or has more than
+    /// `MAX` items.
     pub fn of(list: Vec<Erasure>) -> Option<Erasures> {
         let ascends = list.windows(2).all(|pair| pair[0].user < pair[1].user);
         (ascends && list.len() <= Erasures::MAX).then(|| Erasures(Arc::new(list)))

@@ -64,7 +64,7 @@ pub(crate) struct Heartbeat {
     pub(crate) shard: ShardId,
     /// The generation of the target replica, which rises each time its node joins the cluster.
     pub(crate) generation: u32,
-    /// An append request with no entries.
+    /// The heartbeat itself: a Raft append request with no entries.
     pub(crate) append: Append,
 }
 

@@ -464,8 +464,8 @@ impl Forwarder {
             let results = vec![refused; waiting.count];
             return self.send_results(waiting, results);
         }
-        // The check above found the shard at the required format level. A `NeedsUpgrade` refusal can therefore only
-        // mean that the leader has not applied the upgrade yet.
+        // The check above found that the shard already has the required storage format level. A `NeedsUpgrade` refusal
+        // can therefore only mean that the leader has not applied the upgrade yet.
         let is_stale = |result: &_| matches!(result, Ok(Outcome::Refused(Refusal::NeedsUpgrade)));
         loop {
             let LeaderResponse { results, applied } = self.submit(waiting.commands.clone(), Vec::new()).await;
@@ -582,7 +582,7 @@ impl Forwarder {
 }
 
 impl ForwardQueue {
-    /// Queues the proposal, or returns it if the queue is closed.
+    /// Queues a proposal for forwarding. If the queue is closed, hands the proposal back to the caller.
     fn push(&mut self, waiting: PendingForward) -> Option<PendingForward> {
         if self.closed {
             return Some(waiting);

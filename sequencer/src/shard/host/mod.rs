@@ -91,7 +91,7 @@ impl Sequencer {
         Sequencer::open_restored_reporting(options, from, journal, clock, &Startup::default()).await
     }
 
-    /// Like [`Sequencer::open_restored`], and reports its progress to `startup`.
+    /// Like [`Sequencer::open_restored`], but also reports its progress to `startup`.
     pub async fn open_restored_reporting(
         options: SequencerOptions,
         from: Option<HistoryId>,

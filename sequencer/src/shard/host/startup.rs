@@ -37,7 +37,7 @@ pub(in crate::shard) enum StartupStage {
     AskingPeers,
     /// The shard is reading its segments and its part of the journal.
     Loading,
-    /// The shard's Raft group is running, and has yet to find a leader and catch up.
+    /// The shard's Raft group is running, but still has to find a leader and catch up with it.
     Recovering(Group),
 }
 

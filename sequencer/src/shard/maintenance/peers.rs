@@ -65,7 +65,7 @@ impl MaintenancePeers {
         self.call(node, MaintenanceRequest::Chunk(ChunkRequest { shard, segment, file_bytes, offset, len })).await
     }
 
-    /// Sends a request that a node answers with its health.
+    /// Sends a maintenance request to `node`, and decodes the health report that the node returns.
     pub(super) async fn health(&self, node: NodeId, request: MaintenanceRequest) -> Result<NodeHealth, String> {
         let report = self.call(node, request).await?;
         decode_health(&report).map_err(|_| format!("node {node} runs a release that does not report its health"))
@@ -77,7 +77,7 @@ impl MaintenancePeers {
     }
 }
 
-/// Returns the handler for other nodes' requests.
+/// Returns the handler for maintenance requests from other nodes.
 pub(super) fn request_handler(maintenance: Weak<Maintenance>) -> Box<Answers> {
     Box::new(move |request| answer(maintenance.clone(), request).boxed())
 }

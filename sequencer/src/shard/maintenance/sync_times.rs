@@ -49,7 +49,7 @@ impl SyncTimes {
         true
     }
 
-    /// The median of the recent samples.
+    /// The median of the journal's recent sync times, or `None` if none has been recorded.
     pub(super) fn median(&self) -> Option<Duration> {
         let mut sorted = Vec::from(self.samples.clone());
         sorted.sort_unstable();

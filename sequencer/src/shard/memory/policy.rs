@@ -82,7 +82,7 @@ impl MemoryPolicy {
         self.growth.observe(usage.dedup, resident.unwrap_or(0), elapsed);
     }
 
-    /// The time until the next measurement.
+    /// The time until memory usage is next measured.
     pub(super) fn time_until_next_measurement(&self) -> Duration {
         if self.is_memory_growing_fast() { BURST_MEASURE_INTERVAL } else { MEASURE_INTERVAL }
     }

@@ -40,7 +40,7 @@ pub(super) struct IdLookupResult {
 pub(super) enum PendingLookupReason {
     /// A segment is being read. Retry after [`ProposerEvent::LookedUp`].
     Wait,
-    /// The command is refused for now.
+    /// The command is refused with this error, but may succeed on a later retry.
     Refused(ProposalError),
 }
 

@@ -67,7 +67,7 @@ pub(crate) struct Proposer {
     wake: Notify,
     news: Mutex<Vec<ProposerEvent>>,
     refused: metrics::Counter,
-    /// The error returned once the proposer is closed.
+    /// The error that proposals receive after the proposer has been closed.
     closed: ProposalError,
 }
 

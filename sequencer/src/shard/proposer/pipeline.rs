@@ -28,8 +28,8 @@ const PIPELINES_MAX: usize = 1 << 20;
 /// Whether a message may be proposed now, given its position in its connection's send order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SendOrderVerdict {
-    /// Accept the message. It is the next one expected, or an earlier one that the state machine will recognize as a
-    /// retry by its id.
+    /// Accept the message. Either it is the next one in the connection's send order, or it is an earlier one, which the
+    /// state machine will recognize as a retry by its id.
     Take,
     /// Delay the message, because an earlier message has no final outcome yet. Check it again once that outcome is
     /// known.
@@ -98,7 +98,8 @@ impl Pipelines {
         is_new
     }
 
-    /// Checks a message's position in its connection's send order and returns the verdict, without changing any state.
+    /// Decides whether a message may be proposed now, given its position in its connection's send order. Changes no
+    /// state.
     pub(crate) fn evaluate(&self, slot: PipelineSlot, conversation: ConversationId) -> SendOrderVerdict {
         let known = self.places.get(&(slot.connection, conversation)).copied();
         let place = known.unwrap_or(PipelineState::at_epoch_start(slot.epoch)).state_for_epoch(slot.epoch);

@@ -109,7 +109,7 @@ impl Drop for ResultCollector {
 /// Tracks the commands that one proposal has in one log entry, until their outcomes can be returned to the proposal's
 /// caller.
 pub(crate) enum ReplyTicket {
-    /// The ticket collects the outcomes of all commands of the proposal.
+    /// All of the proposal's commands are in one log entry, so this ticket collects all of their outcomes.
     Whole {
         /// The proposal's reply.
         reply: Reply,

@@ -23,7 +23,7 @@ pub(super) enum Severity {
     Final,
     /// A transient error: a retry may succeed.
     Passing,
-    /// Persistent: retries will not help until the cause is repaired.
+    /// The failure is persistent: retries will not help until its cause is repaired.
     Lasting,
 }
 

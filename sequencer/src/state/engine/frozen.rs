@@ -73,7 +73,8 @@ impl FrozenGeneration {
         self.at.row.applied
     }
 
-    /// The log time of the `Seal` command that froze these rows.
+    /// The log timestamp of the `Seal` command that made these rows read-only, so that they can be written to a
+    /// segment.
     pub fn time(&self) -> TimeMs {
         self.at.row.own.time
     }

@@ -218,7 +218,7 @@ impl MemberIndex {
         self.sealed.keep_at_most(bytes);
     }
 
-    /// The number of frozen (read-only) layers in the index.
+    /// The number of read-only (frozen) layers in the in-memory index of each user's conversations.
     #[cfg(test)]
     pub(in crate::state) fn frozen_count(&self) -> usize {
         self.frozen.len()

@@ -222,7 +222,8 @@ impl<'a> StateView<'a> {
         row.0.iter().filter(|one| one.is_awake(account, self.state.time())).collect()
     }
 
-    /// The edit and reaction state of a page of adjacent messages.
+    /// Returns the edit and reaction state of one page (a fixed range of consecutive seq_ids) of a conversation's
+    /// messages.
     pub fn changes(&self, conversation: ConversationId, page: u64) -> Option<&'a ChangesRow> {
         match self.state.changes.near(&(conversation, page)) {
             Some(row) => row,

@@ -12,10 +12,10 @@ use logstore::{Manifest, SegmentSet};
 use super::{Mark, Opened, RowHasher, StateCache};
 use crate::{Error, Result};
 
-/// The result of checking a store.
+/// The result of checking a shard's state store against its segment files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audit {
-    /// There is no store.
+    /// The shard has no state store.
     Absent,
     /// The store claims to be current up to a log position at which no segment in the manifest ends. At startup, the
     /// node ignores such a store and rebuilds it.

@@ -40,7 +40,7 @@ const HASH_BYTES: usize = 8;
 const HEADER_BYTES: usize = 4096;
 /// The file offset of page 1. Page 0 is stored inside the two file headers.
 const PAGES_OFFSET: u64 = 2 * HEADER_BYTES as u64;
-/// How many bytes of page 0 redb uses.
+/// The number of bytes that the redb database uses in page 0 of its file.
 const PAGE_ZERO_BYTES: usize = 512;
 const PAGE_ZERO_OFFSET: usize = 32;
 const MAGIC: [u8; 8] = *b"SKEINSTO";
@@ -75,7 +75,7 @@ pub(super) struct PageFile {
 /// The in-memory copy of the file header. After a sync it matches the header on disk.
 struct FileHeader {
     generation: u64,
-    /// The file length that redb sees.
+    /// The length of the file as it is reported to the redb database.
     length: u64,
     first: [u8; PAGE_ZERO_BYTES],
     /// Whether this header differs from the newest one on disk.

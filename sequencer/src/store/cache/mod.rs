@@ -97,7 +97,7 @@ impl RowHasher {
     }
 }
 
-/// A store's location, shard and cache size.
+/// The disk and path of a state store, the shard that it belongs to, and its cache size.
 struct StoreLocation {
     disk: Arc<dyn Disk>,
     path: String,

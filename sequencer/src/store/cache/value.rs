@@ -10,7 +10,7 @@
 //!  +------+---------
 //! ```
 
-/// Encodes a value into `out`, and returns the encoded bytes.
+/// Writes a checksum of `key` and `value` into `out`, followed by `value`. Returns the encoded bytes.
 pub(super) fn encode<'a>(out: &'a mut Vec<u8>, key: &[u8], value: &[u8]) -> &'a [u8] {
     out.clear();
     out.extend_from_slice(&crc(key, value).to_le_bytes());

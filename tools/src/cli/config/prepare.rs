@@ -241,7 +241,7 @@ fn listen_address(ip: Option<IpAddr>, port: u16) -> SocketAddr {
     SocketAddr::new(ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port)
 }
 
-/// Formats a TOML string. TOML accepts JSON's strings.
+/// Formats `text` as a quoted TOML string. It uses JSON string syntax, which is also valid TOML.
 fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }

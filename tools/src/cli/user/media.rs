@@ -51,7 +51,7 @@ pub enum Command {
     },
 }
 
-/// The output for a transferred file.
+/// The command's output for an uploaded or downloaded file.
 #[derive(Serialize)]
 pub struct MediaRow {
     media: String,

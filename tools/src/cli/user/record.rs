@@ -238,7 +238,7 @@ impl RecordRow {
         }
     }
 
-    /// Returns a suffix that shows edits and reactions.
+    /// Returns the text that is appended to a displayed message to show its edits and reactions.
     fn changes_suffix(&self) -> String {
         let edited = if self.edits == 0 { "" } else { " (edited)" };
         let reactions = self.reactions.iter().map(|one| format!(" [{} {}]", one.reaction, one.count));

@@ -29,8 +29,8 @@ pub struct KnownErasures {
 }
 
 impl KnownErasures {
-    /// Reads the erasures recorded in all backups. An unreadable backup is an error, because erased messages could
-    /// reappear.
+    /// Reads the user erasures recorded in all backups. Fails if a backup is unreadable, because skipping it could let
+    /// erased messages reappear.
     pub fn of(store: &Store) -> anyhow::Result<KnownErasures> {
         let mut known = KnownErasures::default();
         let mut seen = HashSet::new();

@@ -24,9 +24,9 @@ const CHUNK_BYTES: usize = 512 << 10;
 /// Statistics of a fetch.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Fetched {
-    /// Number of new files.
+    /// The number of files that were fetched because the backup store did not have them yet.
     pub files: u64,
-    /// Total size of the new files.
+    /// The total size in bytes of the files that were fetched.
     pub bytes: u64,
     /// Number of files that were already present.
     pub kept: u64,

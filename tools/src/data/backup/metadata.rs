@@ -89,7 +89,8 @@ impl Save {
         self.shards.iter().map(|shard| shard.log_time_ms).min().unwrap_or(0)
     }
 
-    /// Parses the history id.
+    /// Parses the backup's history id, which identifies the timeline of the cluster's data. A restore starts a new
+    /// timeline.
     pub fn history_id(&self) -> anyhow::Result<HistoryId> {
         let history = u128::from_str_radix(&self.history, 16);
         history.map(HistoryId).with_context(|| format!("{:?} is not a history id", self.history))

@@ -99,7 +99,7 @@ struct StateRowBuilder<'c, 'a> {
     content: &'c mut Content<'a>,
     /// The conversation that the following lines belong to.
     conversation: ConversationId,
-    /// A state row that is not written yet, because later input lines may add to it.
+    /// A state row that has not been written yet, because later input lines may add data to it.
     waiting: Option<(Key, Row)>,
 }
 

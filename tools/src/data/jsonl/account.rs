@@ -40,7 +40,7 @@ pub struct Name {
     pub user: Number,
     /// Id of the request that claimed the name.
     pub request: Hex,
-    /// When the name was claimed.
+    /// When the user claimed this user name, in milliseconds.
     pub claimed_ms: u64,
 }
 

@@ -17,7 +17,7 @@ pub struct ChangedLine {
     pub seq: u64,
     /// The seq_ids of the records that edited the message.
     pub edits: Vec<u64>,
-    /// Each reaction and its count, which is 0 if nobody uses it any more.
+    /// Each reaction, with the number of users who chose it. The number is 0 if all of them have removed it.
     pub reactions: Vec<(String, u32)>,
 }
 

@@ -58,7 +58,7 @@ pub struct Member {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Personal {
-    /// Pinned to the top of the list.
+    /// Whether the member has pinned the conversation to the top of their conversation list.
     pub pinned: bool,
     /// Muted until this time; 0 if not muted.
     pub muted_until_ms: u64,

@@ -42,7 +42,8 @@ pub struct Settings {
     /// Pinned messages: seq_id, pinning user, time.
     #[serde(default, skip_serializing_if = "is_default")]
     pub pins: Vec<(u64, Number, u64)>,
-    /// Invite links: hash of the secret, creator, expiry time, remaining uses.
+    /// The invite links. Each is a tuple of the hash of its secret, its creator, its expiry time and its remaining
+    /// uses.
     #[serde(default, skip_serializing_if = "is_default")]
     pub links: Vec<(Hex, Number, u64, u32)>,
     /// The seq_id of the record that set the announcement.

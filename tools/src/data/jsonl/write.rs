@@ -116,7 +116,7 @@ struct ExportWriter<'a, W> {
     selection: &'a Selection,
     users: Option<HashSet<UserId>>,
     removed: Removed,
-    /// Invisible conversations, such as unfinished or aborted imports.
+    /// The conversations that users cannot see, such as those whose import is unfinished or was aborted.
     hidden: HashSet<ConversationId>,
     lines: HashingLineWriter<'a, W>,
     step: &'a mut dyn FnMut(),

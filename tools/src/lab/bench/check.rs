@@ -30,7 +30,7 @@ struct ConversationProgress {
     received: u64,
 }
 
-/// Checks the received messages of all conversations in a run.
+/// Verifies the messages received in all conversations of a benchmark run.
 pub struct Checker {
     seen: Vec<ConversationProgress>,
     /// Counts of the messages received and faults found so far.

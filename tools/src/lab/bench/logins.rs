@@ -75,7 +75,7 @@ struct Report {
     signed_in_per_s: f64,
     /// Latency from a login's scheduled send time until its session was returned.
     signed_in_ms: Percentiles,
-    /// Logins refused with a retry delay.
+    /// The number of logins that the server refused and asked the client to retry later.
     busy: u64,
     /// Logins that failed for a reason other than `busy`.
     others: u64,

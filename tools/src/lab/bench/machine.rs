@@ -27,7 +27,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Takes the measurements, in a few tenths of a second.
+    /// Measures this machine's speed at basic operations. Takes a few tenths of a second.
     pub fn measure() -> Machine {
         let calls = measure_duration(|| {
             (0..ITERATIONS).for_each(|_| {

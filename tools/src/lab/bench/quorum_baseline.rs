@@ -36,7 +36,7 @@ const WRITE_BYTES_MAX: usize = 256 << 10;
 const FILE_BYTES: u64 = 64 << 20;
 /// Interval between sends. All messages scheduled within one interval are sent together, as in the real benchmark.
 const SEND_INTERVAL: Duration = Duration::from_micros(100);
-/// Timeout for an echo.
+/// How long to wait for an echo process to respond.
 const ECHO_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Arguments of one of the three echo processes.

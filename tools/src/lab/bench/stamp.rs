@@ -13,7 +13,7 @@ use crate::lab::load::wire::Id;
 const SEND_TIME_BITS: u32 = 50;
 const SEND_TIME_SHIFT: u32 = 8;
 const MESSAGE_NUMBER_HALF_BITS: u32 = 12;
-/// Message numbers wrap around at this value.
+/// The number of distinct message numbers. Numbering wraps around to 0 at this value.
 pub const NUMBERS: u32 = 1 << (2 * MESSAGE_NUMBER_HALF_BITS);
 
 /// A message's scheduled send time and its number within the conversation.

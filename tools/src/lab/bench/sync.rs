@@ -71,7 +71,7 @@ struct Report {
     cpu_ms: Option<f64>,
     /// Number of conversation summaries (rows) that the device received.
     rows: u64,
-    /// Records received, and the size of their texts.
+    /// The number of records received. The next field, `text_bytes`, is the total size of their texts.
     records: u64,
     text_bytes: u64,
     /// The most records received for one conversation.

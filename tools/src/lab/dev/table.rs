@@ -16,7 +16,7 @@ pub struct Row {
     /// The listen address for other nodes, or `None` for a gateway.
     pub peers: Option<String>,
     pub roles: String,
-    /// `ready`, `unready` or `down`.
+    /// The process's state: `ready`, `unready` or `down`.
     pub state: String,
     pub shards_led: usize,
     /// The process id, or `None` while the process is down.

@@ -236,7 +236,7 @@ pub fn arguments<const N: usize>(settings: [(&str, String); N]) -> Vec<String> {
 }
 
 impl ClusterChild {
-    /// Prepares the machine with this number for a node that will join the cluster in `dir` later.
+    /// Prepares the addresses and data directory of node `number`, which will later join the cluster in `dir`.
     pub fn outside_cluster(dir: &Path, number: u16, peers: SocketAddr) -> anyhow::Result<ClusterChild> {
         let (listen, http) = (free_port(None)?, free_port(None)?);
         let (node, data_dir) = (NodeId(number.into()), dir.join(format!("node-{number}")));

@@ -14,7 +14,8 @@ use super::child::free_port;
 const BASE_PORT_DEFAULT: u16 = 7400;
 const PORTS_PER_PROCESS: u16 = 10;
 const GATEWAY_PORT_OFFSET: u16 = 100;
-/// The highest allowed base port. It leaves room for the ports of nine nodes and nine gateways.
+/// The highest allowed base port, from which a cluster's ports are numbered. It leaves room for the ports of nine nodes
+/// and nine gateways.
 pub const BASE_PORT_MAX: u16 = u16::MAX - 2 * GATEWAY_PORT_OFFSET;
 
 /// How the ports of a cluster are chosen.

@@ -38,7 +38,7 @@ pub struct Chat {
     texts: String,
 }
 
-/// A conversation of the file.
+/// One conversation in the chat file.
 #[derive(Debug)]
 pub struct Conversation {
     /// The conversation's id in the file.

@@ -37,7 +37,7 @@ impl Latency {
         self.0.saturating_record(ns);
     }
 
-    /// Records `count` equal durations.
+    /// Records `count` latency samples of `ns` nanoseconds each.
     pub fn record_many(&mut self, ns: u64, count: u64) {
         self.0.saturating_record_n(ns, count);
     }

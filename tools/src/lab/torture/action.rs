@@ -25,7 +25,7 @@ pub enum Action {
     Change(ConversationId, MembershipAction),
     /// Close the connection, regardless of requests in flight.
     Cut,
-    /// Simulate a client restart, keeping only the sync progress.
+    /// Simulate a client restart. The client loses all its state except its sync position.
     Die,
 }
 

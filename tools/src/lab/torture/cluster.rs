@@ -203,7 +203,7 @@ impl Cluster {
         Ok(holds)
     }
 
-    /// Blocks the given traffic of a node, replacing its previous partition.
+    /// Blocks the network traffic of a node that `cut` selects. This replaces any earlier partition of that node.
     pub fn set_partition(&mut self, replica: Replica, cut: Cut) -> anyhow::Result<()> {
         let (machine, machines) = (self.node(replica)?.machine(), self.nodes.len() + self.turnover.iter().len());
         self.cuts.insert(machine, cut);
@@ -211,7 +211,7 @@ impl Cluster {
         self.network.as_ref().context("a single node has no network to partition")?.cut(links)
     }
 
-    /// Ends a fault; returns when the node is ready.
+    /// Ends an injected fault, and waits until the affected node is ready.
     pub fn heal(&mut self, replica: Replica, kind: FaultKind) -> anyhow::Result<()> {
         match kind {
             FaultKind::Kill | FaultKind::Power | FaultKind::SyncFails => {

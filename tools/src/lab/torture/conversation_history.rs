@@ -50,7 +50,7 @@ pub struct Read {
     pub user: UserId,
     /// When the request was sent.
     pub since_ns: u64,
-    /// When the response arrived.
+    /// When the response arrived, in nanoseconds.
     pub t_ns: u64,
     /// The latest seq_id, as returned by the server.
     pub head: SeqId,

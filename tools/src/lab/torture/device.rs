@@ -68,7 +68,7 @@ pub struct Device {
     pub keeps_connection: bool,
     /// Whether the client sends single messages instead of bursts.
     pub sends_singly: bool,
-    /// Conversations that the client may write to.
+    /// The conversations that this simulated client may send messages to.
     pub rooms: Vec<Room>,
     /// Set if this is a probe client, which writes to every shard after each fault to measure recovery time.
     pub probe: Option<Probe>,

@@ -110,7 +110,7 @@ impl FaultKind {
             || matches!(self, FaultKind::Kill | FaultKind::Pause | FaultKind::Partition)
     }
 
-    /// Whether the fault is over as soon as the node has restarted.
+    /// Whether this kind of fault ends as soon as the affected node has restarted.
     pub fn is_brief(self) -> bool {
         !matches!(self, FaultKind::Pause | FaultKind::PauseGateway | FaultKind::Partition | FaultKind::SyncLies)
             && !self.is_procedure()

@@ -30,7 +30,7 @@ impl Replica {
     /// The target of a fault that hits all nodes.
     pub const ALL: Replica = Replica(0);
 
-    /// Returns a name for display.
+    /// Returns a name for display: "all nodes", or "node" followed by the node's number.
     pub fn name(self) -> String {
         if self == Replica::ALL { "all nodes".to_owned() } else { format!("node {}", self.0) }
     }

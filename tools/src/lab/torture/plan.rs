@@ -50,7 +50,7 @@ const SICK_DISK_DURATION_MAX: Duration = Duration::from_secs(8);
 pub struct PlanOptions {
     /// Random seed. The same seed gives the same plan.
     pub seed: u64,
-    /// Duration of the load.
+    /// How long the test applies load to the cluster.
     pub duration: Duration,
     /// How many nodes there are.
     pub nodes: u16,

@@ -34,7 +34,7 @@ use crate::lab::harness::disk_syncs::SyncBucket;
 
 /// Timeout after the planned end of the load for the remaining faults to be healed. The load goes on meanwhile.
 const LAST_FAULT_TIMEOUT: Duration = Duration::from_secs(300);
-/// Timeout after the last fault for all requests in flight to finish.
+/// How long the test waits, after the last fault, for all requests in flight to finish.
 const IN_FLIGHT_REQUESTS_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for all clients to receive every record that the final read of the replicas returned. The checker reports
 /// any record still missing.

@@ -17,7 +17,7 @@ const CLIENT_NAME: &str = concat!("skein ", env!("CARGO_PKG_VERSION"));
 pub struct Greeting {
     /// Access token.
     pub token: String,
-    /// Device name. Stable per installation.
+    /// The device's name. It should stay the same for the lifetime of an installation.
     pub device: String,
     /// The device's session cursor, or `None` if it has none yet.
     pub cursor: Option<proto::Cursor>,

@@ -1,4 +1,5 @@
-//! Requests the list of gateways over HTTP. The time, the size of the response and the length of the list are bounded.
+//! Requests the list of gateways over HTTP. The request's duration, the size of the response and the length of the list
+//! are all limited.
 
 use futures::FutureExt;
 use reqwest::{Client, Response, Url};

@@ -1,4 +1,4 @@
-//! Reading a node's export: a consistent snapshot of all shards, as files.
+//! Requests that read a node's export: a consistent snapshot of all shards, in the form of files.
 
 use std::time::Duration;
 

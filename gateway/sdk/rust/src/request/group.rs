@@ -135,7 +135,7 @@ pub struct GroupPin {
 /// A pending invitation or join request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupPending {
-    /// The user who would join.
+    /// The user who was invited to the group, or who asked to join it.
     pub user: UserId,
     /// The inviter, or `None` for a join request.
     pub invited_by: Option<UserId>,

@@ -18,7 +18,7 @@ pub struct NodeHealth {
     pub unrepaired_segments: u32,
     /// Whether a scrub (a check of all stored files) is running or has been requested.
     pub is_scrubbing: bool,
-    /// The number of files that the current or last scrub has checked.
+    /// The number of files that the current or most recent scrub (integrity check of stored files) has checked.
     pub scrubbed_files: u32,
     /// The number of corrupt or missing files that the current or last scrub has found.
     pub scrub_findings: u32,

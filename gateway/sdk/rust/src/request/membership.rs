@@ -29,7 +29,7 @@ pub enum NodeMedia {
     RequireNone,
     /// The departing node's media files have been copied to the node with this id.
     Heir(NodeId),
-    /// The node's media files are abandoned, and so are lost.
+    /// No other node takes over the node's media files, so they are lost.
     GiveUp,
 }
 

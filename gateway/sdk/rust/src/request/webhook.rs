@@ -13,7 +13,7 @@ pub struct Webhook {
     pub name: String,
     /// The URL that receives the events.
     pub url: String,
-    /// Whether the webhook subscribes to message, group and presence events, in that order.
+    /// Three flags: whether the webhook subscribes to message events, to group events and to presence events.
     pub wants: [bool; 3],
     /// The webhook's delivery progress, as one log position per shard.
     pub positions: Vec<String>,

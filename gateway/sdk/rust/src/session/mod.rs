@@ -144,7 +144,8 @@ struct CurrentConnection {
 pub struct Ticket(oneshot::Receiver<SendOutcome>);
 
 impl Ticket {
-    /// Awaits the outcome. An error means that the session ended first, so the outcome is unknown.
+    /// Waits for the outcome of the send. An error means that the session ended first, so it is unknown whether the
+    /// message was stored.
     pub async fn settled(mut self) -> Result<SendOutcome, Error> {
         self.settle().await
     }

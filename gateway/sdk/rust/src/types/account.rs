@@ -18,7 +18,7 @@ impl From<proto::UserRef> for User {
     }
 }
 
-/// The result of signing in.
+/// The tokens that a user receives on signing in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tokens {
     /// The signed-in user.

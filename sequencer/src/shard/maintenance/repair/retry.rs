@@ -23,7 +23,7 @@ const WAIT_MIN: Duration = Duration::from_secs(1);
 /// Maximum time for which a read of a corrupt segment is retried.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The retries of one read.
+/// The retry state of one read that failed on a corrupt segment.
 #[derive(Default)]
 pub(in crate::shard) struct ReadRetry {
     first_failure: Option<Instant>,

@@ -31,7 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 enum CompactionStepResult {
     /// One merge has finished. More merges may be due.
     Merged,
-    /// No merge is due, or the due merge cannot run now.
+    /// Do nothing: either no segment merge is due, or the one that is due cannot run now.
     Rest,
     /// No more merges can run until the node restarts.
     Over,

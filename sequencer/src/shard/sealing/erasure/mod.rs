@@ -33,7 +33,7 @@ use crate::{Command, Error, Outcome, Result, runtime};
 pub(crate) use progress::ErasureProgress;
 pub use progress::PendingReplica;
 
-/// Polling interval for an unfinished erasure step.
+/// How often an unfinished stage of a user erasure is checked for completion.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A replica whose files may still hold erased data. `upto` is the log index up to which erasures must be cleaned from
@@ -43,7 +43,8 @@ struct ReplicaWithErasedData {
     upto: LogIndex,
 }
 
-/// The shards that share a node's journal. A journal file is released only when all of them have purged it.
+/// The shards that share a node's journal. A journal file can be released only when every shard has purged its entries
+/// from that file.
 struct ShardsSharingJournal<'a> {
     data: &'a [Arc<Shard>],
     /// The meta shard, which holds the cluster map. Set once that shard has been created.

@@ -7,7 +7,7 @@ use logstore::id::TimeMs;
 
 use super::{Dedup, WINDOW_MS, widen_position_to_u64};
 
-/// Memory per id: its entry in a chunk, plus its share of the index.
+/// Bytes of memory used per message id: the stored id, plus its share of the hash index.
 const ID_BYTES: u64 = 80;
 
 impl Dedup {

@@ -49,13 +49,13 @@ pub enum Row {
     Figures(Figures),
     /// The value of `Key::Facts`: the cluster metadata.
     Facts(ClusterMetadata),
-    /// The value of `Key::PushTokens`.
+    /// The value of `Key::PushTokens`: a list of device tokens for push notifications.
     PushTokens(PushTokensRow),
-    /// The value of `Key::Followers`.
+    /// The value of `Key::Followers`: how far push notifications and webhooks have read this shard's log.
     Followers(Followers),
-    /// The value of `Key::Changes`.
+    /// The value of `Key::Changes`: the edit and reaction state of a page of consecutive messages.
     Changes(ChangesRow),
-    /// The value of `Key::Reactors`.
+    /// The value of `Key::Reactors`: some of the users who reacted to a message.
     Reactors(ReactorsRow),
     /// The value of `Key::Media`.
     Media(MediaRow),

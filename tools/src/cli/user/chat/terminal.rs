@@ -29,7 +29,8 @@ pub struct Features {
 impl Features {
     /// Bracketed paste.
     pub const LINE: Features = Features { enable: "\x1b[?2004h", disable: "\x1b[?2004l" };
-    /// The alternate screen, bracketed paste, focus events and mouse events, without automatic line wrapping.
+    /// The terminal features for full-screen mode: the alternate screen, bracketed paste, focus events and mouse
+    /// events. Automatic line wrapping is off.
     pub const FULL_SCREEN: Features = Features {
         enable: "\x1b[?1049h\x1b[?2004h\x1b[?1004h\x1b[?1000h\x1b[?1006h\x1b[?7l",
         disable: "\x1b[?7h\x1b[?1006l\x1b[?1000l\x1b[?1004l\x1b[?2004l\x1b[?1049l\x1b[?25h",

@@ -15,7 +15,7 @@ pub fn make_printable(text: &str) -> String {
     escape_value(&text.replace('\t', "    ")).replace(EMOJI_SELECTOR, "")
 }
 
-/// Returns the number of cells that printable text occupies.
+/// Returns the width of printable text in terminal columns.
 pub fn measure(text: &str) -> usize {
     text.graphemes(true).map(UnicodeWidthStr::width).sum()
 }

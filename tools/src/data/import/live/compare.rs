@@ -54,7 +54,7 @@ enum ImportState {
 }
 
 impl Plan {
-    /// Whether a conversation is not yet fully imported.
+    /// Whether a conversation still has to be imported, wholly or in part.
     pub fn needs_import(&self, conversation: ConversationId) -> bool {
         !matches!(self.standing.get(&conversation), Some(ImportState::Over))
     }

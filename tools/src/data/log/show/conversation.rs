@@ -36,7 +36,7 @@ pub fn show(offline: &Offline, id: ConversationId, part: &ShowOptions, printer: 
     if found { Ok(()) } else { Err(anyhow::anyhow!("conversation {id} was not found").into()) }
 }
 
-/// Prints the conversation's row and, for a 1:1, the rows of its members.
+/// Prints the conversation's stored state row and, for a 1:1 conversation, the state rows of its two members.
 fn show_state_rows(
     set: &SegmentSet,
     id: ConversationId,

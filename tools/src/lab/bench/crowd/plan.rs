@@ -34,7 +34,7 @@ pub struct CrowdPlan {
 /// A command from the parent to the workers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum WorkerCommand {
-    /// Connect members that are not connected.
+    /// Connect the simulated clients (members) that are not connected yet.
     Connect(ConnectParams),
     /// Disconnect all members, keeping their cursors.
     Leave,
@@ -65,7 +65,7 @@ pub struct ConnectParams {
 /// A message from a worker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum WorkerMessage {
-    /// All simulated members that the worker was told to connect have connected and caught up.
+    /// All the simulated clients that the worker process was told to connect are now connected and caught up.
     Here(Arrival),
     /// The number of records that every group member simulated by this worker has received.
     Through(u64),

@@ -299,7 +299,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Sends a heartbeat on behalf of one in every `TICKS_PER_HEARTBEAT` members.
+    /// Sends heartbeats for a fraction of the simulated clients: one in every `TICKS_PER_HEARTBEAT`.
     fn send_heartbeats(&mut self, beat: usize) -> anyhow::Result<()> {
         for at in (beat..self.members.len()).step_by(TICKS_PER_HEARTBEAT) {
             let member = &mut self.members[at];

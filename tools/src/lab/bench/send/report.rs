@@ -88,7 +88,8 @@ impl WebSocketReport {
 /// CPU microseconds per message, by process and thread.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct CpuReport {
-    /// CPU microseconds per message in the server, if its process is local and known.
+    /// The server's CPU time per message, in microseconds. Available only if the server runs on this machine and its
+    /// process is known.
     pub server_us_per_msg: Option<f64>,
     /// CPU microseconds per message in the sender process, which is the benchmark's main process.
     pub sender_us_per_msg: f64,

@@ -62,7 +62,7 @@ struct SingleSender {
 }
 
 impl SingleSender {
-    /// Flushes the outbox and waits for the response with this id.
+    /// Sends all buffered requests, and waits for the response with this id.
     fn wait_for_response<T>(
         &mut self,
         id: u32,

@@ -28,7 +28,7 @@ pub struct Poller {
 }
 
 impl Poller {
-    /// A poller that watches nothing yet.
+    /// Creates a poller with no sockets registered.
     pub fn new() -> io::Result<Poller> {
         let epoll = epoll::create(CreateFlags::CLOEXEC)?;
         let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?;

@@ -18,7 +18,8 @@ pub struct Recovery {
     pub fault: usize,
     /// The shard.
     pub shard: u16,
-    /// Time from the fault to the first ack or, if none arrived, to the end of the load.
+    /// Nanoseconds from the fault to the first acknowledged send or, if no send was acknowledged, to the end of the
+    /// test's load.
     pub took_ns: u64,
     /// Whether an ack arrived.
     pub came: bool,

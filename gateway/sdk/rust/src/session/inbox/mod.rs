@@ -197,7 +197,7 @@ impl Inbox {
         self.report_caught_up(out);
     }
 
-    /// Handles the ack of one of this device's messages.
+    /// Handles the server's acknowledgement of a message that this device sent.
     pub fn sent(&mut self, record: Record, now_ms: u64, out: &mut Vec<Event>) {
         // After a server restore, the stored positions are invalid until the cursor reset arrives. If they were used, a
         // new record could be mistaken for a duplicate of a pre-restore record with the same seq_id.

@@ -58,7 +58,7 @@ pub enum Update {
     /// The server has stored a queued message or has permanently refused it. If the ack was lost, this update may never
     /// be reported, but the stored message still arrives as a record.
     Settled {
-        /// The message's id in the queue.
+        /// The message's id in the local send queue.
         id: QueueId,
         /// The server's answer.
         outcome: SendOutcome,

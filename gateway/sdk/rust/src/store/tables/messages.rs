@@ -18,7 +18,7 @@ const SEQ_ID_MAX: u64 = i64::MAX as u64;
 pub enum Page {
     /// The newest messages.
     Newest,
-    /// The messages that immediately precede a seq_id.
+    /// Selects the messages that immediately precede this seq_id.
     Before(SeqId),
     /// The messages that immediately follow a seq_id.
     After(SeqId),

@@ -59,7 +59,7 @@ impl Tables<'_> {
 
 /// A run of letters and digits.
 enum Run {
-    /// One word of a script that separates words with spaces.
+    /// One word in a writing system that separates words with spaces, such as Latin.
     Word(String),
     /// Text in a script that does not separate words with spaces. It is searched by character, so a space is inserted
     /// between its characters.

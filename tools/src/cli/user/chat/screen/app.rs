@@ -41,7 +41,7 @@ pub struct App {
     pub notice: Option<Notice>,
     /// The number of queued messages that the server has not refused.
     pub unsent_count: usize,
-    /// The number of queued messages that the server has refused.
+    /// The number of messages in the local send queue that the server has refused.
     pub refused_count: usize,
     /// Whether the terminal's window has the focus. Always true for terminals that do not report focus changes.
     pub has_focus: bool,

@@ -43,7 +43,8 @@ struct RecordRowPosition {
 
 /// One screen row of the chat history.
 pub struct Row {
-    /// The record that the row belongs to. The rows of queued messages belong to the newest record.
+    /// The seq_id of the record that this screen row displays. Rows that display queued (unsent) messages use the
+    /// seq_id of the newest record.
     pub seq: SeqId,
     pub line: Line<'static>,
 }
@@ -83,7 +84,7 @@ impl History {
         self.invalidate();
     }
 
-    /// Scrolls down or, if `pages` is negative, up.
+    /// Scrolls down by `pages` pages, or up if `pages` is negative.
     pub fn scroll_pages(&mut self, pages: isize) {
         let page_rows = self.size.height.saturating_sub(PAGE_OVERLAP_ROWS).max(1);
         self.scroll_rows(pages * usize::from(page_rows).cast_signed());
@@ -146,7 +147,8 @@ impl History {
         self.needs_older
     }
 
-    /// Returns the rows to show in an area of this size, top first. There are fewer if the history is short.
+    /// Returns the screen rows to show in an area of this size, top first. Returns fewer rows than fit if the message
+    /// history is short.
     pub fn lay_out(
         &mut self,
         store: &Store,

@@ -63,7 +63,7 @@ pub struct TextPage {
 }
 
 impl Overlay {
-    /// Moves the selection of a picker, or scrolls a page.
+    /// Moves a picker's selection by `step` choices, or scrolls a page of text by `step` rows.
     pub fn move_by(&mut self, step: isize) {
         match self {
             Overlay::Picker(picker) => {

@@ -11,7 +11,7 @@ pub const MUTED: Style = Style::new().add_modifier(Modifier::DIM);
 pub const STRONG: Style = Style::new().add_modifier(Modifier::BOLD);
 /// The selection, the prompt and unread counts.
 pub const ACCENT: Style = STRONG.fg(Color::Cyan);
-/// Mentions of the user, and the offline state.
+/// The style for mentions of the user, and for the offline status.
 pub const ATTENTION: Style = Style::new().fg(Color::Yellow);
 /// The online state.
 pub const SUCCESS: Style = Style::new().fg(Color::Green);
