@@ -8,7 +8,7 @@ pub use skein_model::Kept;
 /// The result of one command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The command succeeded and returns nothing.
+    /// The command succeeded and has no result value.
     Done,
     /// The message is in the log, stored either by this command or by an earlier attempt.
     Sent(Stored),
@@ -106,7 +106,8 @@ pub enum Refusal {
     Importing,
     /// The conversation already has records, so nothing can be imported into it.
     NotEmpty,
-    /// The import command does not continue from the data imported so far, or belongs to another import.
+    /// The import command is refused because it does not start where the data imported so far ends, or because it
+    /// belongs to another import.
     ImportMisfit,
     /// The member is muted. The message is not resent automatically: a later attempt is a new message.
     Muted,

@@ -40,7 +40,7 @@ pub struct ConversationSummary {
     pub title: String,
     /// The other user in a 1:1.
     pub peer: UserId,
-    /// Current number of members. 0 for a former member.
+    /// The conversation's current number of members. Reported as 0 to a user who is no longer a member.
     pub member_count: u32,
     /// The shard's log index at which this summary was read.
     pub as_of: LogIndex,

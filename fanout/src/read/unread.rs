@@ -155,8 +155,8 @@ impl UnreadSpan {
             range: self.range.within(first, SeqId(u64::MAX)),
             countable: self.ordinals.1.0.saturating_sub(below),
             ordinals: (Ordinal(below), self.ordinals.1),
-            // Reset the number of recalled messages to subtract. They may be among the expired messages, which were
-            // just excluded from the range.
+            // Do not subtract any recalled messages from the unread count. They may be among the expired messages,
+            // which were just excluded from the range.
             recalled: 0,
             ..self.clone()
         })

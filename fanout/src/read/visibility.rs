@@ -86,7 +86,7 @@ impl VisibleRecords {
         VisibleRecords { spans }
     }
 
-    /// The set without the records from `first` (inclusive) to `end` (exclusive).
+    /// Returns this set of visible records minus those from `first` (inclusive) to `end` (exclusive).
     pub fn without_run(&self, first: SeqId, end: SeqId) -> VisibleRecords {
         if first >= end {
             return self.clone();

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 /// Long-running work, such as fan-out to a large group, sleeps after running for this long in the process (see
 /// benches/README.md).
 const WORK_PERIOD: Duration = Duration::from_millis(5);
-/// Minimum sleep. Timers round up to the next millisecond.
+/// The shortest sleep that is worth requesting, because timers round up to the next millisecond.
 const SLEEP_MIN: Duration = Duration::from_millis(1);
 /// The threshold for a short yield. If this thread gets the CPU back within this time, then the thread that ran in
 /// between was also yielding or had little to do.

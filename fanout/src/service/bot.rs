@@ -66,7 +66,7 @@ struct ApiKey {
 
 impl ApiKey {
     fn new(bot: UserId) -> ApiKey {
-        // The key's number acts as a session id. It must not be 0, which means no session.
+        // The API key's number also serves as a session id, so it must not be 0, which means "no session".
         ApiKey { bot, key: rand::random::<u64>().max(1), secret: rand::random() }
     }
 

@@ -35,7 +35,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 pub(super) struct RecheckSchedule(Mutex<Option<Instant>>);
 
 impl RecheckSchedule {
-    /// Returns the start time of the batch that will include a recheck requested at `now`.
+    /// Rechecks are run in batches. Returns the start time of the batch that will include a recheck requested at `now`.
     fn schedule_batched_recheck(&self, now: Instant) -> Instant {
         let mut latest = self.0.lock();
         let start = match *latest {

@@ -366,8 +366,8 @@ fn push_receipt(
     connections.push(connection);
 }
 
-/// Returns the index of a gateway's element in `parts`, adding an element if it has none. There are only a few
-/// gateways, and just one in a single-node deployment.
+/// Returns the index of a gateway's element in `parts`, adding an element if it has none. A linear search is enough:
+/// there are only a few gateways, and just one in a single-node deployment.
 fn find_or_insert_gateway<T>(
     parts: &mut SmallVec<[(GatewayId, T); 1]>,
     gateway: GatewayId,

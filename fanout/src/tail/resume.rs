@@ -59,7 +59,7 @@ impl Resume {
 /// the shard's subscribers.
 pub(super) struct ResumingConnections {
     gateway: GatewayId,
-    /// Temporary subscriber lists that hold only the resuming connections.
+    /// Temporary subscriber lists that hold only the connections whose live delivery is being resumed.
     hub: Hub,
     /// These connections have received every entry up to this index.
     upto: LogIndex,
@@ -81,8 +81,8 @@ impl Tails {
             tokio::task::yield_now().await;
         }
         if !self.sinks.has(gateway) {
-            // The gateway was unregistered while its connections were being added. Unregister it again, or nothing
-            // would ever remove them.
+            // The gateway was unregistered while its connections were being added. Unregister it again, because
+            // otherwise those connections would never be removed.
             self.unregister(gateway).await;
         }
         Resume { gateway, connections: taken.into() }

@@ -92,7 +92,7 @@ impl Watches {
         (0..SWEEP_BATCH_SIZE).all(|_| self.sweep_next_watcher(now))
     }
 
-    /// Returns how many users `by` watches apart from `users`.
+    /// Returns how many users' presence the user `by` subscribes to, not counting the users in `users`.
     fn count_other_watched_users(&self, by: UserId, users: &HashSet<UserId>, now: TimeMs) -> usize {
         let watched = self.by.get(&by).into_iter().flatten();
         watched.filter(|(user, until)| **until > now && !users.contains(*user)).count()

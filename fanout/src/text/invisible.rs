@@ -33,7 +33,7 @@ struct InvisibleChar {
     /// The last character before the invisible one that is neither invisible nor a combining mark. A space if there is
     /// none.
     base: char,
-    /// The character after the invisible one, or a space at the end of the text.
+    /// The character that follows the invisible character being checked, or a space if the text ends there.
     next: char,
     /// Whether the text has a right-to-left letter anywhere.
     has_right_to_left: bool,

@@ -153,7 +153,8 @@ fn is_name_field(field: &FieldDescriptor) -> bool {
     NAME_FIELDS.contains(&(field.parent_message().name(), field.name()))
 }
 
-/// Whether a text could be the name of a key or a webhook. A service key that was pasted in place of its name is not.
+/// Whether a text could be the name of a service key or a webhook. Returns false for a service key itself, which a user
+/// may paste by mistake in place of its name.
 fn is_valid_key_or_webhook_name(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-' || byte == b'_';
     text.len() <= NAME_BYTES_MAX && text.bytes().all(is_allowed) && !text.starts_with("sksvc_")

@@ -13,7 +13,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// Bytes of the header, length field included.
+/// The size of a frame header in bytes, including the length field.
 pub const HEADER_BYTES: usize = 12;
 /// The protocol version in every header.
 pub const VERSION: u8 = 1;

@@ -120,7 +120,7 @@ impl Operation {
         }
     }
 
-    /// Whether a bot could use the operation to show other users content that the bot can read. Such an operation also
+    /// Whether the operation lets a bot pass content that it can read on to other users. Such an operation also
     /// requires the `read` scope.
     pub fn shows_others(self) -> bool {
         self == Operation::ForwardMessages

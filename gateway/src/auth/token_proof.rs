@@ -111,7 +111,7 @@ impl ProofKey {
         self.of_admins == (role == Role::Admin)
     }
 
-    /// The first half of the HMAC, which is long enough to be unguessable.
+    /// Returns the first half of the HMAC of `said`, the bytes to authenticate. Half is long enough to be unguessable.
     fn hmac_tag(&self, said: &[u8]) -> u128 {
         let digest = hmac::sign(&self.key, said);
         let mut digest: &[u8] = digest.as_ref();

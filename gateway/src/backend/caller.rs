@@ -4,9 +4,9 @@ use logstore::id::{ConnectionId, UserId};
 
 use crate::auth::{Claims, Role};
 
-/// The request body that turns `account.sessions` into a gateway's check of whether a caller is still signed in. Every
-/// connection repeats this check, so a core node answers it from its local replica. The body is a single protobuf field
-/// that is not in the schema, so older core nodes skip it.
+/// A gateway sends this body with `account.sessions` to ask only whether a caller is still signed in. Every connection
+/// repeats this check, so a core node answers it from its local replica. The body is a single protobuf field that is
+/// not in the schema, so older core nodes skip the field.
 pub(crate) const SESSION_CHECK_BODY: &[u8] = &[0x78, 0x01];
 
 /// The identity of the caller who made a request.
@@ -16,7 +16,7 @@ pub struct Caller {
     pub user: UserId,
     /// The token's role.
     pub role: Role,
-    /// The token's session, or 0 if it has none.
+    /// The id of the sign-in session that the caller's token belongs to, or 0 if it belongs to none.
     pub session: u64,
     /// The account's count of "sign out of all devices" actions at the time the token was issued. Used only for tokens
     /// without a session.

@@ -52,7 +52,7 @@ pub struct AbuseConfig {
     pub address_registrations: Rate,
     /// Rate limit on wrong passwords and invite codes from one IP address.
     pub address_login_failures: Rate,
-    /// Wrong passwords for one account from one address.
+    /// Rate limit on sign-in attempts with a wrong password, for one account from one IP address.
     pub address_account_login_failures: Rate,
     /// Rate limit on wrong passwords for one account from all addresses. Once it is exceeded, each address gets fewer
     /// attempts.
@@ -113,7 +113,7 @@ impl Default for AbuseConfig {
 pub struct Rate {
     /// The amount allowed per period. 0 means no limit.
     pub amount: u64,
-    /// The time in which the amount is replenished.
+    /// The time over which the rate limit's full allowance is replenished.
     pub period: Duration,
 }
 

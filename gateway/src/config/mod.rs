@@ -429,8 +429,8 @@ impl Default for Config {
                 seal_age: Span(Duration::from_secs(10 * 60)),
                 unsealed_bytes_max: Size(256 << 20),
                 seal_bytes_per_second: Size(64 << 20),
-                // Merging fewer segments at a time causes more writes. Merging more causes more reads, because a
-                // history page reads every segment that holds part of it.
+                // Merging fewer segments at a time causes more disk writes. Merging more at a time leaves more segments
+                // unmerged, which causes more reads, because a history page reads every segment that holds part of it.
                 merge_inputs: 16,
                 // Dropping a recalled message rewrites its whole segment, however large. Doing so at most once a day
                 // bounds the cost.

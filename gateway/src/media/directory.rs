@@ -62,7 +62,7 @@ pub(crate) enum UploadError {
         /// Number of bytes of the upload that are already on disk.
         there: u64,
     },
-    /// The content does not match the declared hash.
+    /// The uploaded content does not match the hash that was declared for it.
     #[error("the content does not match the declared hash")]
     Hash,
     /// There is not enough disk space.

@@ -19,7 +19,8 @@ use sequencer::MediaAbout;
 use super::directory::Directory;
 use super::signed_url::UrlKey;
 
-/// A function that returns where clients get the files that were uploaded to another node.
+/// A function that, given another node's id, returns the address from which clients download the files uploaded to that
+/// node.
 pub(crate) type NodeAddressLookup = Arc<dyn Fn(NodeId) -> Address + Send + Sync>;
 
 /// Whether clients can reach a node's HTTP port to transfer media files, and if so at which URL.

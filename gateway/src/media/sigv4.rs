@@ -19,7 +19,7 @@ pub(super) struct Signer {
     pub(super) region: String,
     /// `https://host:port`, normalized and without a path.
     pub(super) endpoint: String,
-    /// The path prefix of all objects: `/bucket`, or empty.
+    /// The URL path prefix of all S3 objects: `/bucket`, or empty.
     pub(super) path: String,
 }
 

@@ -25,7 +25,7 @@ const CONNECT_GRACE: Duration = Duration::from_secs(1);
 /// Maximum size of a hook response. Enough for a refusal with a long reason for every message in a batch.
 const RESPONSE_BYTES_MAX: usize = 512 << 10;
 
-/// The HTTP client for the hook's server.
+/// The HTTP client that calls the pre-send hook's server.
 struct HookClient {
     webhook: Arc<ArcSwap<Webhook>>,
     /// Whether the hook's last response was missing or invalid. Used to log a failure once, not for every message.

@@ -25,7 +25,7 @@ pub(super) struct JoinClient {
     pub(super) readiness: Arc<Readiness>,
 }
 
-/// Why a join request got no admission.
+/// Why this node's request to join a cluster failed.
 pub(super) enum JoinFailure {
     /// The cluster has refused this node.
     Refused(StartError),

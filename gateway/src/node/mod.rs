@@ -142,7 +142,7 @@ struct PreparedNode {
     clock: Arc<dyn Clock>,
 }
 
-/// The storage and delivery components.
+/// The parts of a node that store and deliver messages.
 struct Components {
     journal: Journal,
     /// Counters of the bytes that this node has written to its data files since it started.

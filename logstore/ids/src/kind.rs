@@ -19,7 +19,7 @@ impl RecordKind {
     pub const VOICE: RecordKind = RecordKind(4);
     /// A video.
     pub const VIDEO: RecordKind = RecordKind(5);
-    /// A file of any type.
+    /// The record kind of a message that carries a file of any type.
     pub const FILE: RecordKind = RecordKind(6);
     /// A geographic location.
     pub const LOCATION: RecordKind = RecordKind(7);

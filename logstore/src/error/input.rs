@@ -46,7 +46,7 @@ pub enum InputError {
         conversation: ConversationId,
         /// The `seq_id` of the rejected record.
         seq: SeqId,
-        /// The number of messages before the rejected record, according to the record that precedes it.
+        /// The conversation's message count before the rejected record, as given by the preceding record.
         expected: Ordinal,
         /// The number of messages that precede the rejected record, as implied by that record's own message count.
         found: Ordinal,

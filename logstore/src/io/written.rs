@@ -129,7 +129,7 @@ impl Written {
         self.writes[part as usize].load(Ordering::Relaxed)
     }
 
-    /// The bytes written for all purposes.
+    /// The total number of bytes written to disk, summed over all purposes.
     pub fn total(&self) -> u64 {
         Part::ALL.into_iter().map(|part| self.bytes(part)).sum()
     }

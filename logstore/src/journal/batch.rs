@@ -20,7 +20,7 @@ pub(crate) struct QueuedOperation {
     pub done: Option<Completion>,
 }
 
-/// The kind of operation.
+/// The kind of a write operation on the journal.
 pub(crate) enum OperationKind {
     /// An append of the entries `first..=last`. `round` counts how often the shard's log had been truncated before this
     /// append.

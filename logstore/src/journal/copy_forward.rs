@@ -32,8 +32,8 @@ use super::{Entry, JournalOptions};
 
 /// Limits how much old data is copied into each new journal block: at most the block's size divided by this number.
 const COPY_FORWARD_BUDGET_DIVISOR: usize = 2;
-/// The minimum number of bytes of old entries that may be copied into each block. Writing and syncing this much costs
-/// little more than a small block.
+/// The lower bound of the copy budget: the bytes of entries from old journal files that may be copied into each new
+/// block. Writing and syncing this much costs little more than a small block.
 const COPY_BUDGET_BYTES_MIN: usize = 32 << 10;
 /// Copying live entries out of old files starts to pay off once the files are this many times the size of the live
 /// data. Each copied byte must be accompanied by `COPY_FORWARD_BUDGET_DIVISOR` bytes of other frames. At this ratio, the copies
@@ -42,7 +42,8 @@ const COPY_BUDGET_BYTES_MIN: usize = 32 << 10;
 const SPACE_AMPLIFICATION_MIN: u64 = 1 + COPY_FORWARD_BUDGET_DIVISOR as u64;
 /// The maximum bytes of entries that are read ahead for copying. A single entry may exceed this limit.
 const READ_BYTES_MAX: usize = 1 << 20;
-/// The maximum number of entries scanned per lock acquisition.
+/// The maximum number of entries scanned each time the lock is held, while searching for entries to copy out of old
+/// journal files.
 const SCAN_ENTRIES_MAX: usize = 1 << 15;
 
 /// Entries that were read from an old journal file and are waiting to be copied to the current one.
@@ -260,7 +261,8 @@ impl CopyReadPlan {
     }
 }
 
-/// A background job that reads the entries to copy. It clears the `reading` flag however it ends.
+/// A background job that reads the entries to be copied out of old journal files. It clears the `reading` flag whether
+/// it succeeds or fails.
 struct CopyReadJob {
     shared: Arc<Shared>,
 }
@@ -289,8 +291,8 @@ impl CopyReadJob {
         }
     }
 
-    /// Releases old journal files that have no readable entries left to copy forward. An unreadable entry does not keep
-    /// its file in use.
+    /// Releases old journal files whose readable entries have all been copied to newer files. An unreadable entry does
+    /// not keep its file in use.
     fn retire(&self) {
         {
             let state = &mut *self.shared.state.lock();

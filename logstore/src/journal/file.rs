@@ -139,7 +139,7 @@ pub(crate) fn parse_name(name: &str) -> FileName {
     }
 }
 
-/// The unique id of a new journal.
+/// Generates the unique id of a new journal.
 pub(crate) fn journal_id(seed: u64) -> u64 {
     salt(seed, 0).max(1)
 }

@@ -80,7 +80,7 @@ impl EntryIndex {
         self.locations.get(self.offset_in_locations(index)?)
     }
 
-    /// Bytes of the frames of all entries.
+    /// The total size in bytes of the journal frames that hold the indexed entries.
     pub fn frame_bytes(&self) -> u64 {
         self.frame_bytes
     }

@@ -202,7 +202,7 @@ impl ReplayedShard {
         self.index.get(index).map(|location| location.term)
     }
 
-    /// Converts to the shard state of a running journal.
+    /// Converts the shard's state as rebuilt by replay into the form that a running journal uses.
     pub(super) fn into_state(self) -> ShardState {
         let ShardCheckpoint { vote, committed, purged, last, .. } = self.marks;
         let index = self.before_oldest.into_index(self.index);
@@ -226,7 +226,7 @@ impl ReplayedShard {
     }
 }
 
-/// Information about a bad block, gathered from its intact frames and the blocks after it.
+/// Information about a corrupt journal block, gathered from its intact frames and from the blocks after it.
 #[derive(Default)]
 pub(crate) struct BadBlockContext {
     /// The first entry of each shard in the blocks after the bad block.

@@ -133,7 +133,7 @@ impl Files {
         self.retired.extend(self.aside.extract_if(.., |aside| !rotten.contains(&aside.number)));
     }
 
-    /// A corruption error for a position, using the file's current name.
+    /// Builds the error for corruption at a position in the journal, using the affected file's current name.
     pub fn corruption_at(&self, at: Position, what: &str, affected: &str) -> Error {
         let is_aside = self.aside.iter().any(|aside| aside.number == at.file);
         let path = if is_aside { file::quarantined_file_path(at.file) } else { file::path(at.file) };

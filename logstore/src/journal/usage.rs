@@ -23,7 +23,7 @@ pub struct JournalUsage {
     pub copied_bytes: u64,
 }
 
-/// The journal writer's syncs since the journal was opened.
+/// Statistics on the disk syncs that the journal writer has made since the journal was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SyncTotals {

@@ -37,7 +37,7 @@ use super::state::{Shared, State};
 pub(crate) struct Writer {
     shared: Arc<Shared>,
     active: ReadyFile,
-    /// The offset for the next block. Everything before it is synced.
+    /// The offset in the current journal file at which the next block will be written. Everything before it is synced.
     tail: u32,
     proof: Proof,
     /// Each shard's log state, as of the last frame written to the journal.

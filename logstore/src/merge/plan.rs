@@ -25,7 +25,7 @@ pub struct MergePolicy {
     /// Segments at `level_max` or above are still merged if the result is at most this many bytes, because keeping many
     /// small files costs more than rewriting them.
     pub small_bytes: u64,
-    /// The maximum size of a merge at any level.
+    /// The maximum size in bytes of one merge, at any compaction level.
     pub bytes_max: u64,
 }
 
@@ -58,7 +58,8 @@ pub struct MergePlan {
     /// Whether the merged segment gets a heads table (the newest record of each conversation). This is true if no later
     /// segment has a heads table.
     pub has_heads: bool,
-    /// Whether tombstones can be dropped, which they can if no older data remains for them to hide.
+    /// Whether the merge may drop tombstones (deletion markers). It may if no older version of the deleted data
+    /// remains.
     pub drops_tombstones: bool,
 }
 

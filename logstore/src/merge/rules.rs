@@ -31,7 +31,7 @@ pub struct DropRules {
 }
 
 impl DropRules {
-    /// Whether nothing is dropped.
+    /// Whether there are no rules, so that a merge would drop no data.
     pub fn is_empty(&self) -> bool {
         self.trims.is_empty() && self.recalls.is_empty() && self.erasures.is_empty() && self.lifetimes.is_empty()
     }

@@ -136,7 +136,7 @@ impl BlockCache {
         block
     }
 
-    /// Returns the page, calling `read` on a miss.
+    /// Returns a page of a segment file from the cache, calling `read` to load it on a miss.
     pub(super) fn get_page(&self, id: BlockId, read: impl FnOnce() -> Result<Bytes>) -> Result<Bytes> {
         let mut counter = &self.page_hits;
         let page = self.blocks.get_or_insert_with(&id, || {

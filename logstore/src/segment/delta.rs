@@ -31,7 +31,7 @@ pub struct DeltaRow {
     pub value: Option<Bytes>,
 }
 
-/// Encodes rows into successive blocks.
+/// Encodes state rows into successive blocks of a segment file.
 #[derive(Default)]
 pub(super) struct DeltaBlockWriter {
     pub(super) raw: Vec<u8>,

@@ -41,7 +41,7 @@ pub struct Counts {
     pub removed: u64,
     /// Records that were trimmed entirely.
     pub trimmed: u64,
-    /// Conversations that have a record or a trimmed range.
+    /// The number of conversations that have a record or a range of trimmed records in this segment.
     pub conversations: u64,
     /// Bytes of bodies.
     pub body_bytes: u64,

@@ -96,7 +96,7 @@ pub struct DeltaRows {
     blocks: u32,
     next_block: u32,
     rows: Option<delta::DeltaRows>,
-    /// Rows below this key are skipped. They can only be in the first block.
+    /// The first key to return. Rows with lower keys, which can occur only in the first block, are skipped.
     from: Bytes,
     cached: bool,
 }

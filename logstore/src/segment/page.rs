@@ -22,13 +22,13 @@ const ITEMS_RESERVED_MAX: u64 = 64;
 /// Which end of the requested range a page starts from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PageEnd {
-    /// Start at the lowest seq_id and read forwards.
+    /// Read the page starting at the lowest seq_id and going forwards.
     Oldest,
     /// Start at the last seq_id of the range and read backwards.
     Newest,
 }
 
-/// A request for a page of a conversation.
+/// A request to read one page of a conversation's records from a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageRequest {
     /// The conversation.
@@ -41,7 +41,8 @@ pub struct PageRequest {
     pub from: PageEnd,
     /// The maximum number of records, counting trimmed ones.
     pub records_max: u64,
-    /// The maximum total size of bodies, unless the first record alone is larger.
+    /// The maximum total size of the record bodies in the page. It is exceeded only if the first record alone is
+    /// larger.
     pub bytes_max: usize,
 }
 

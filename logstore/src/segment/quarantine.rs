@@ -30,7 +30,7 @@ struct State {
 }
 
 impl Quarantine {
-    /// Quarantines the file. The first reason is kept.
+    /// Marks the segment file as quarantined (not to be trusted). If it already is, the earlier reason is kept.
     pub fn begin(&self, reason: &str) {
         self.0.lock().reason.get_or_insert_with(|| reason.to_owned());
     }

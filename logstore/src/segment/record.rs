@@ -149,7 +149,7 @@ impl Item {
         }
     }
 
-    /// The first seq_id that the item covers.
+    /// The first seq_id that this item (a record or a range of trimmed records) covers.
     pub fn first(&self) -> SeqId {
         match self {
             Item::Record(record) => record.seq,

@@ -82,8 +82,8 @@ impl SegmentSet {
     ) -> Result<Option<SegmentOrdinal>> {
         let left_out = self.left_out.iter().find(|left_out| left_out.span.contains(ordinal));
         let left_out = left_out.ok_or_else(|| self.missing_conversation_error(conversation, ordinal))?;
-        // The link to the conversation's previous segment is stored in the unreadable segment, so search the older
-        // segments instead.
+        // The reference to the previous segment that holds this conversation is stored in the unreadable segment, so
+        // search all the older segments instead.
         for segment in self.segments.iter().rev().filter(|segment| segment.span().last < left_out.span.first) {
             if segment.find(conversation)?.is_some() {
                 return Ok(Some(segment.span().last));

@@ -78,7 +78,7 @@ pub enum FriendStep {
 /// A user's policy on who may send them direct messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum WhoMayWrite {
-    /// Everybody who is not blocked.
+    /// Allow every user who has not been blocked.
     #[default]
     Everyone,
     /// Friends.

@@ -20,13 +20,13 @@ thread_local! {
     pub(crate) static PLANTED: std::cell::Cell<Option<Plant>> = const { std::cell::Cell::new(None) };
 }
 
-/// Whether this bug is injected.
+/// Whether this deliberate bug is enabled in the current test.
 #[cfg(test)]
 pub(crate) fn is_planted(plant: Plant) -> bool {
     PLANTED.get() == Some(plant)
 }
 
-/// Whether this bug is injected. Outside tests, none is.
+/// Whether this deliberate bug is enabled. Always false outside tests.
 #[cfg(not(test))]
 pub(crate) fn is_planted(_: Plant) -> bool {
     false

@@ -45,7 +45,7 @@ layout!(Personal { conversation, user, what });
 /// A change to a member's own settings for a conversation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PersonalChange {
-    /// Changes how the conversation is listed and whether it is muted.
+    /// Changes how the conversation appears in the member's conversation list, and whether it is muted.
     Mark(NewMarks),
     /// Hides all records up to a given seq_id from this member.
     Clear {

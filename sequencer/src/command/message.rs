@@ -77,7 +77,7 @@ pub struct Edit {
     /// How far the proposing node searched the segment files for an earlier use of the idempotency key. Set by the
     /// proposer. See [`Send::checked_upto`].
     pub checked_upto: u64,
-    /// Log time after which the edit is refused. 0 means no deadline.
+    /// The edit is refused if the timestamp of the shard's log is later than this. 0 means no deadline.
     pub until: TimeMs,
     /// The message's seq_id.
     pub seq: SeqId,

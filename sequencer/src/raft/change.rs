@@ -36,7 +36,7 @@ pub(crate) struct MembershipView {
     pub(crate) term: u64,
     /// One set of voters, or the old and the new set of a joint configuration.
     pub(crate) voter_sets: Vec<BTreeSet<ReplicaId>>,
-    /// The members that do not vote.
+    /// The replicas that belong to the Raft group but do not vote.
     pub(crate) learners: BTreeSet<ReplicaId>,
     /// Whether the membership's log entry is known to be committed.
     pub(crate) is_committed: bool,

@@ -72,7 +72,7 @@ pub(crate) struct Group {
     queued: Arc<AtomicUsize>,
 }
 
-/// A snapshot of a group's status.
+/// The status of a Raft group at one moment.
 pub(crate) struct GroupStatus {
     pub(crate) leading: bool,
     pub(crate) term: u64,
@@ -236,7 +236,8 @@ impl Group {
         self.server.borrow_watched().membership_config.log_id().is_some()
     }
 
-    /// The nodes of the group's voters, ascending. In a joint configuration, those of both voter sets.
+    /// The ids of the nodes that hold the Raft group's voters, in ascending order. During a membership change (a joint
+    /// configuration), this includes both the old and the new voters.
     pub(crate) fn voters(&self) -> SmallVec<[NodeId; 5]> {
         nodes_of(self.server.borrow_watched().membership_config.membership().voter_ids())
     }

@@ -86,7 +86,7 @@ struct TickedGroup {
     group: Group,
     /// When the ticker began to watch the group.
     watched_since: Instant,
-    /// When this node last led, or heard from the leader.
+    /// When this node was last the Raft group's leader, or last heard from the leader.
     heard: Instant,
     /// No election starts before this time, because the previous one may still be in progress.
     retry_at: Instant,

@@ -78,7 +78,8 @@ impl Group {
     /// Returns at once if no node is suitable.
     pub(crate) async fn transfer_before_shutdown(&self) {
         let heirs = self.last_resort_candidates();
-        // Each shard starts with a different successor, so that this node's shards do not all move to one peer.
+        // The list of candidates for the next leader starts at a different position for each shard, so that this node's
+        // shards do not all move to one peer.
         let first = usize::from(self.shard().0) % heirs.len().max(1);
         for heir in heirs.iter().cycle().skip(first).take(heirs.len()) {
             if self.current_term_if_leader().is_none() {

@@ -122,7 +122,7 @@ pub enum PendingReason {
     Cleaning,
     /// The node that holds the replica does not respond.
     Unreachable,
-    /// The replica's node runs a release that cannot confirm erasures.
+    /// The replica's node runs an older release, which cannot confirm that erased data has been removed.
     OldRelease,
 }
 

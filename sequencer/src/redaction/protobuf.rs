@@ -9,7 +9,7 @@ pub(super) struct Field<'a> {
     pub(super) bytes: &'a [u8],
     /// The value of a varint or fixed64 field.
     pub(super) integer: u64,
-    /// The whole field, with its key.
+    /// The encoded bytes of the whole protobuf field, including its key (field number and wire type).
     pub(super) raw: &'a [u8],
 }
 
@@ -32,7 +32,7 @@ pub(super) fn fields(mut message: &[u8]) -> impl Iterator<Item = Field<'_>> {
     })
 }
 
-/// The fields of a message with the given field number.
+/// Returns the fields of an encoded protobuf message that have the given field number.
 pub(super) fn fields_with_number(message: &[u8], number: u64) -> impl Iterator<Item = Field<'_>> {
     fields(message).filter(move |field| field.number == number)
 }

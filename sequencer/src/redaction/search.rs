@@ -59,7 +59,7 @@ struct CopiedTextSearch<'a> {
     set: &'a SegmentSet,
     erased: &'a Erased,
     should_continue: &'a dyn Fn() -> bool,
-    /// The conversations in which an erased user is or was a member, each with one such user.
+    /// The conversations in which an erased user is or was a member. Each maps to one such user.
     places: BTreeMap<ConversationId, UserId>,
     /// The messages that may no longer be quoted, so that existing quotes of them are dropped: messages sent by erased
     /// users, and forwards of those messages.

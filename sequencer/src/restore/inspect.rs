@@ -17,8 +17,8 @@ use crate::store::Row;
 /// The directory that holds one subdirectory per shard.
 pub(super) const SEGMENTS_DIR: &str = "segments";
 
-/// The history id in the newest segment of the first shard that has a segment. `None` if no shard has written one.
-/// Usually reads one segment.
+/// Returns the history id (which identifies one timeline of the cluster's data) from the newest segment of the first
+/// shard that has a segment. `None` if no shard has written one. Usually reads only one segment.
 pub fn sealed_history(disk: &Arc<dyn Disk>) -> Option<HistoryId> {
     read_all_shard_metadata(disk).find_map(|own| own.history)
 }

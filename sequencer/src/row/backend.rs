@@ -142,7 +142,7 @@ impl ClusterMetadata {
         self.iter().filter_map(Broadcast::from_metadata_item)
     }
 
-    /// The progress of broadcasts on the shard that stores this metadata.
+    /// How far this shard has got in sending broadcasts (system messages to every user).
     pub fn broadcast_position(&self) -> BroadcastPosition {
         self.get(BROADCAST_PROGRESS_NAME).and_then(BroadcastPosition::from_metadata_value).unwrap_or_default()
     }

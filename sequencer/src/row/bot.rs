@@ -47,7 +47,7 @@ impl Bots {
     /// notify all of their bots, so the number must be bounded.
     pub const OWNED_MAX: usize = 1_000;
 
-    /// The bots of a user.
+    /// The ids of the bots that this user owns.
     pub fn owned(&self) -> &[UserId] {
         if let Bots::Owns(bots) = self { bots } else { &[] }
     }

@@ -102,7 +102,7 @@ pub(crate) struct Removal {
 pub(crate) enum Successor {
     /// The node is removed without a replacement.
     Nobody,
-    /// The replacement is whichever node joins next.
+    /// The node will be replaced by whichever node joins the cluster next.
     Awaited,
     /// The replacement is the given node. If that is the replaced node itself, it has joined again with a new disk.
     Node(NodeId),
@@ -111,7 +111,7 @@ pub(crate) enum Successor {
 /// The placement plan: the replicas that each shard should have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Plan {
-    /// The plan's sequence number, starting at 1.
+    /// The sequence number of this replica placement plan, starting at 1.
     pub(crate) number: u64,
     /// The replicas that every shard should have. Those that are not listed as voters are Raft learners.
     pub(crate) replicas: Vec<ReplicaId>,

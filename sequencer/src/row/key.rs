@@ -59,7 +59,7 @@ pub enum Key {
     Followers,
     /// The key of an uploaded file's row, on the shard that stores its owner's account.
     Media(MediaId),
-    /// How much a user has uploaded.
+    /// The key of the row that records how much media a user has uploaded.
     Uploads(UserId),
     /// The key of a row that tells compaction when a conversation's messages expire. The row exists only in segment
     /// files.

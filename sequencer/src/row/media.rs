@@ -44,7 +44,7 @@ pub struct AvatarRef {
     /// Identifies the attempt to set the avatar. Each attempt has its own reference to the file, so that releasing one
     /// reference never affects a concurrent attempt.
     pub attempt: u64,
-    /// When the attempt to set the avatar began.
+    /// When the attempt to set this file as an avatar began.
     pub since: TimeMs,
     /// Whether this attempt to set the avatar is known to have succeeded. The avatar may have been replaced since.
     pub is_settled: bool,

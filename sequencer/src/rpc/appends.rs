@@ -97,8 +97,8 @@ impl AppendResponses {
             match runtime::within(RESPONSE_TIMEOUT, self.answers.next()).await {
                 Some(answer) => return answer.map(|answer| self.decode_response(answer)),
                 None if is_late => return Some(Err(unreachable(self.to, "no response to a Raft append request"))),
-                // If a request is in flight, it may have been sent only just now. So do not fail yet, but only if the
-                // next wait times out too.
+                // The wait timed out, but a request that is in flight may have been sent only just now. So fail only if
+                // the next wait times out too.
                 None => is_late = !self.window.is_empty(),
             }
         }

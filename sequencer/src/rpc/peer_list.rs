@@ -87,7 +87,7 @@ impl PeerDirectory {
         PeerDirectory::new(PeerList::new(0, founders, Vec::new()), Box::new(|_| Ok(())))
     }
 
-    /// The newest known list.
+    /// The newest list of the cluster's nodes that this node knows.
     pub(crate) fn current(&self) -> Arc<PeerList> {
         self.0.list.borrow().clone()
     }

@@ -92,7 +92,7 @@ impl Sub<Instant> for Instant {
     }
 }
 
-/// Waits until an instant.
+/// A future that completes at a given instant, in real or simulated time.
 pub struct Sleep(Either<Pin<Box<tokio::time::Sleep>>, SimulatedSleep>);
 
 impl Sleep {
@@ -120,7 +120,7 @@ pub struct Timeout<F> {
     sleep: Sleep,
 }
 
-/// The future was not done in time.
+/// The error returned when a future does not complete before its timeout.
 #[derive(Debug)]
 pub struct Elapsed;
 

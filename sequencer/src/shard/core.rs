@@ -398,7 +398,7 @@ impl ShardCore {
         batch
     }
 
-    /// Wakes everything that waits for applied entries.
+    /// Wakes all tasks that are waiting for log entries to be applied.
     pub(crate) fn wake(&self) {
         self.tail.wake();
         self.applied_signal.notify_waiters();

@@ -224,7 +224,7 @@ impl ShardState {
         &self.own.layout
     }
 
-    /// The erasures in progress.
+    /// The erasures (permanent removals of a user's content) that are in progress.
     pub fn erasures(&self) -> &Erasures {
         &self.own.erasures
     }

@@ -57,9 +57,9 @@ struct PendingEntry {
 struct PinnedRow {
     /// The number of entries that use the key.
     entries: u32,
-    /// The size of the key's row in bytes, once the row is in memory.
+    /// The size in bytes of this key's state row, or `None` until the row is in memory.
     held: Option<usize>,
-    /// Whether a load job has been issued for this key.
+    /// Whether a job has been issued to load this key's row from disk.
     asked: bool,
 }
 

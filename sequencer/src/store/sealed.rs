@@ -117,7 +117,7 @@ impl SealedRows {
         self.query_with_fallback(|view| view.scan(prefix, after, rows_max.max(1)))
     }
 
-    /// The value of a key.
+    /// Returns the encoded state row stored under an encoded key, or `None` if there is none.
     pub fn get_raw(&self, key: &[u8]) -> Result<Option<Bytes>> {
         self.query_with_fallback(|view| view.get(key))
     }

@@ -21,7 +21,7 @@ pub(crate) fn prefetch_value<T>(value: &T) {
     prefetch_lines(ptr::from_ref(value).cast(), size_of::<T>());
 }
 
-/// Prefetches the cache lines of a byte range. Any address is allowed.
+/// Prefetches a byte range into the CPU cache. The address need not be valid.
 #[inline]
 pub fn prefetch_lines(first: *const u8, bytes: usize) {
     let before = first.addr() % CACHE_LINE_BYTES;

@@ -64,7 +64,7 @@ impl<K: Eq, V> Sharded<K, V> {
         self.part_of(hash)?.find(hash, |(key, _)| is_key(key)).map(|(_, value)| value)
     }
 
-    /// The row of a key, for writing.
+    /// Returns a mutable reference to the value stored for `key`, whose hash is `hash`.
     pub fn get_mut(&mut self, hash: u64, key: &K) -> Option<&mut V> {
         self.table_for_hash_mut(hash)?.find_mut(hash, |(k, _)| k == key).map(|(_, value)| value)
     }
@@ -84,8 +84,8 @@ impl<K: Eq, V> Sharded<K, V> {
         self.first_row_matching_hash_tag(hash).map(prefetch_value).is_some()
     }
 
-    /// Finds the likely memory address of each wanted row that has none yet. First prefetches the hash table's tag
-    /// bytes (short hashes) for all those rows into the CPU cache.
+    /// For each row to be prefetched whose memory address is not known yet, finds its likely address. First prefetches
+    /// the hash table's tag bytes (short hashes) for all those rows into the CPU cache.
     pub fn locate<T>(&self, each: &mut [T], sought: impl Fn(&mut T) -> Option<&mut PrefetchTarget>) {
         if self.parts.is_empty() {
             return;

@@ -74,7 +74,7 @@ impl HookQueue {
         answered
     }
 
-    /// Sends one request after another until the queue is empty.
+    /// Sends the queued messages to the pre-send hook, one HTTP request after another, until the queue is empty.
     async fn run_requests(self: Arc<Self>) {
         while let Some(HookBatch { questions, answers }) = self.take_next_batch() {
             let began = Instant::now();

@@ -19,7 +19,7 @@ pub(super) const PENDING_MESSAGES_PER_SENDER_MAX: usize = 512;
 #[derive(Default)]
 pub(super) struct Quotas(Mutex<HashMap<UserId, usize>>);
 
-/// One request's share of its sender's quota.
+/// The part of a sender's quota in the pre-send hook's queue that one request occupies.
 pub(super) struct QuotaShare {
     quotas: Arc<Quotas>,
     sender: UserId,

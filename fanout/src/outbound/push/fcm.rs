@@ -29,7 +29,7 @@ const JWT_BEARER_GRANT_TYPE: &str = "urn%3Aietf%3Aparams%3Aoauth%3Agrant-type%3A
 /// Google's maximum lifetime for the signed JWT (assertion) that is exchanged for an access token.
 const ASSERTION_LIFETIME_SECONDS: u64 = 3600;
 
-/// Google's push service for one project.
+/// A client of Firebase Cloud Messaging (FCM), Google's push service, for one project.
 pub(super) struct Fcm {
     url: Url,
     channel: String,

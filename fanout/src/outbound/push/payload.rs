@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::Notification;
 
-/// Apple's and Google's limit on the whole payload.
+/// The maximum size of a push notification's whole payload, as set by Apple and Google.
 const PAYLOAD_BYTES_MAX: usize = 4096;
 /// Marks truncated text.
 const TRUNCATION_MARK: &str = "…";

@@ -120,7 +120,7 @@ pub struct WebhookEvent<'a> {
 pub struct Wanted {
     /// Whether the receiver is notified when a message is stored or recalled.
     pub messages: bool,
-    /// Membership changes and other group changes.
+    /// Whether the webhook receives events for membership changes and other group changes.
     pub groups: bool,
     /// Presence changes.
     pub presence: bool,

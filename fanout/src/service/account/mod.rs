@@ -441,7 +441,7 @@ fn account_disabled_error() -> RequestError {
     RequestError::new(Code::AccountDisabled, "an administrator has disabled this account")
 }
 
-/// The error for an outcome that the command cannot produce.
+/// Builds the error to return when a command yields a kind of outcome that it should never produce.
 pub(super) fn unexpected(outcome: &Outcome) -> RequestError {
     tracing::error!(?outcome, "a command returned an unexpected outcome");
     RequestError::new(Code::Internal, "the command returned an unexpected outcome")

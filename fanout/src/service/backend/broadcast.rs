@@ -36,7 +36,7 @@ pub struct BroadcastStatus {
 }
 
 impl BroadcastStatus {
-    /// Whether every user has the message.
+    /// Whether the broadcast message has been sent to every user.
     pub fn is_done(&self) -> bool {
         self.shards_done == self.shards
     }

@@ -28,7 +28,7 @@ use crate::service::account::deletion;
 use crate::service::account::unexpected;
 use crate::service::{Core, has_live_account};
 
-/// At most `1 / DAILY_LIMIT_DIVISOR` of a shard's messages may be removed per day.
+/// The retention job may remove at most `1 / DAILY_LIMIT_DIVISOR` of a shard's messages per day.
 const DAILY_LIMIT_DIVISOR: u64 = 20;
 /// The time limit for one run of the retention job. Remaining work is left to the next run.
 const SWEEP_DURATION_MAX: Duration = Duration::from_secs(600);

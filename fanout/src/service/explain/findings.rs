@@ -212,7 +212,7 @@ fn presence_finding(presence: &Presence, now: TimeMs) -> Finding {
     }
 }
 
-/// Why no notification was sent to a member who can see the message and has not received it.
+/// Returns the reasons why no push notification was sent to a member who can see the message but has not received it.
 fn push_findings(message: &MessageFacts, user: UserId, member: &MemberRow, account: &AccountFacts) -> Vec<Finding> {
     let Some(head) = message.head.filter(|head| head.kind.is_countable()) else {
         return vec![finding("not_notifiable", "no push: this kind of record causes no notification")];

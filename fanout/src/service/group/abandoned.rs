@@ -32,8 +32,8 @@ impl Groups {
         self.core.filter_users_by_account_state(&users, |state, user| !has_live_account(state, user)).await
     }
 
-    /// Proposes an invitation or join request. If the group already has too many pending invitations and requests,
-    /// those of deleted users are removed to make room.
+    /// Proposes an invitation or join request. If the group already has too many of them pending, removes those that
+    /// belong to deleted users and tries again.
     pub(super) async fn propose_invitation_or_join_request(&self, edit: GroupEdit) -> Result<SeqId, RequestError> {
         match self.propose_edit(edit.clone()).await {
             Err(fault) if fault.code == Code::LimitReached => {

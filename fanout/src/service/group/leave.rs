@@ -13,8 +13,8 @@ impl Groups {
     /// becomes empty.
     pub(in crate::service) async fn leave_all_groups(&self, user: UserId) -> Result<(), RequestError> {
         for shard in self.core.sequencer.shards() {
-            // Advance the shard's log time, which stands still while the shard is idle. The request ids below are
-            // derived from that time and must differ from earlier ids.
+            // Advance the shard's log time (the latest timestamp in its log), which does not change while the shard is
+            // idle. The request ids below are derived from that time and must differ from earlier ids.
             self.core.execute(shard, Command::Probe).await?;
             self.withdraw_invitations(shard, user).await?;
             let leaves = shard.look(|state, _| changes_to_leave_groups(state, user)).await?;

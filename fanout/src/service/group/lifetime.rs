@@ -9,7 +9,8 @@ use crate::{Code, RequestError};
 
 /// The longest lifetime that disappearing messages can be given: 366 days.
 pub(in crate::service) const LIFETIME_SECONDS_MAX: usize = 366 * 24 * 3600;
-/// The shortest lifetime. With less, a message could expire before it is delivered.
+/// The shortest allowed lifetime of a disappearing message. With a shorter one, a message could expire before it is
+/// delivered.
 const LIFETIME_MS_MIN: u64 = 1000;
 
 impl Groups {

@@ -72,7 +72,7 @@ pub(in crate::service) async fn import_accounts(
     answers
 }
 
-/// Validates an input and returns the account's normalized name.
+/// Validates the name and password hash (`phc`) of an account to be imported, and returns the normalized name.
 pub(super) fn validate_account(core: &Core, name: &str, phc: &str) -> Result<String, RequestError> {
     let name = name::normalize_account_name(name, &core.limits)?;
     if phc.is_empty() || password::is_acceptable_phc_hash(phc) {
@@ -157,7 +157,7 @@ fn propose(shard: &Shard, commands: Vec<Command>) -> oneshot::Receiver<ProposalR
     reply
 }
 
-/// Returns the final outcome of a name reservation, retrying while the shard's queue is full.
+/// Returns the final outcome of reserving an imported account's name, retrying while the shard's queue is full.
 async fn resolve_claim(
     shard: &Shard,
     claim: &NameClaim,

@@ -32,7 +32,7 @@ struct RecordedReferences {
     referring: Vec<MessageWithMedia>,
     /// Permanent failures, by the message's index in the request.
     refused: Vec<(usize, RequestError)>,
-    /// Temporary failures, by conversation.
+    /// For each conversation, the temporary error that prevented its messages' media references from being recorded.
     failed: HashMap<ConversationId, RequestError>,
 }
 

@@ -82,8 +82,8 @@ struct PendingCursors {
 /// Whether a batch of cursor updates was stored. `None` until the attempt has finished.
 type BatchOutcome = Option<Result<(), ProposalError>>;
 
-/// A buffered cursor update: its index in the request, its shard, and the channel that reports the outcome of its
-/// batch.
+/// A buffered update of a delivered or read position: its index in the request, its shard, and the channel that reports
+/// whether its batch was stored.
 type BufferedUpdate<'a> = (u32, &'a Arc<Shard>, watch::Receiver<BatchOutcome>);
 
 #[derive(Clone, Copy, Default)]
@@ -284,8 +284,8 @@ impl ReceiptsInner {
         }
     }
 
-    /// Stores a shard's pending cursors as one batch, and returns the pause before the next batch. Cursors that the
-    /// shard cannot accept now are kept for the next batch.
+    /// Stores a shard's pending receipt cursors (how far members have received and read) as one batch, and returns how
+    /// long to wait before the next batch. Cursors that the shard cannot accept now are kept for the next batch.
     async fn store_batch(&self, shard: &Shard) -> Duration {
         let pending = &self.buffer_of(shard.id()).pending;
         let (cursors, outcome) = pending.lock().take_batch();

@@ -28,8 +28,8 @@ impl Conversations {
         let head = shard.look_fresh(|state, _| head(state)).await?;
         let upto = if upto == SeqId(0) { head.unwrap_or_default() } else { upto };
         let last = shard.history(conversation, upto, upto, 1, usize::MAX).await?;
-        // The ordinal is the number of messages up to this record that count as unread. If the record was trimmed, the
-        // ordinal at the end of the trimmed range is used, which is at least as high.
+        // A record's ordinal is the running count, up to that record, of the messages that can count as unread. If the
+        // record was trimmed, use the ordinal at the end of the trimmed range, which is at least as high.
         let ordinal = last.first().map_or(Ordinal(0), |record| record.head.ordinal);
         self.propose_setting(user, conversation, PersonalChange::Clear { upto, ordinal }).await
     }

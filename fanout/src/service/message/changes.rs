@@ -93,7 +93,8 @@ impl Messages {
         self.sender.check_rate(conversation)?;
         let react = React { conversation, actor: user, request, checked_upto: 0, seq, text, is_added };
         let told = self.change(conversation, Command::React(Box::new(react))).await?;
-        // A local read is enough, because a command is applied here before its outcome is returned.
+        // Reading the local replica is enough, because a command is applied on this node before its outcome is
+        // returned.
         let shard = self.core.shard_of(conversation);
         if told == SeqId(0) && shard.look(|state, _| has_unpublished_reactions(state, conversation, seq)).await? {
             self.reaction_batcher.publish((conversation, seq), user).await?;

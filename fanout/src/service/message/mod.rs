@@ -53,7 +53,7 @@ pub struct HistoryPage {
     pub head: SeqId,
     /// The start of the next page, or `None` if this is the last.
     pub next_from: Option<SeqId>,
-    /// The edits and reactions of the messages that have any.
+    /// The edits and reactions of each message that has any, by the message's seq_id.
     pub changes: BTreeMap<SeqId, Changes>,
 }
 

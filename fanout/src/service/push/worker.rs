@@ -138,8 +138,8 @@ async fn run_while_leader(shard: Arc<Shard>, pushes: Arc<PushContext>, options: 
         if shard.leads() && has_push_follower(&shard) {
             // Wait until the gateways have had time to report who is connected, or until the shard stops.
             let _: Option<()> = shard.wait_for(options.settles, |_| None).await;
-            // Open the log reader only after the wait, because the previous leader may have advanced the stored log
-            // position during it.
+            // Open the log reader only after waiting, because the previous leader may have advanced the stored log
+            // position during the wait.
             if let Some(reader) = LogReader::open(&shard, PUSH_FOLLOWER_NAME, pushes.oldest_notifiable_time())
                 && let Err(fault) = LeaderPushWorker::new(&shard, &pushes, reader).run().await
             {

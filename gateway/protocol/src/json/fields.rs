@@ -6,7 +6,7 @@ use super::Form;
 use crate::operation::Operation;
 use crate::schema;
 
-/// The description of one field.
+/// The description of one field of a protobuf message, as it appears in JSON.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldLine {
     /// The field's dotted path, such as `messages.content`.

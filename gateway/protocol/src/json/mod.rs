@@ -96,7 +96,7 @@ pub enum Form {
 }
 
 impl Form {
-    /// The representation of a field, determined by its type and name.
+    /// Returns how a protobuf field is represented in JSON, which is determined by the field's type and name.
     pub fn of(field: &FieldDescriptor) -> Form {
         let name = field.name().trim_end_matches('s');
         match field.kind() {

@@ -45,7 +45,7 @@ struct Entry {
 /// How this process received a gateway's listing (its report of its addresses, health and load).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// The listing came directly from the gateway that it describes.
+    /// The gateway's listing (its report of its addresses, health and load) came directly from that gateway.
     FirstHand,
     /// The gateway's listing was forwarded by a core node, not received from the gateway itself.
     Relayed,

@@ -21,7 +21,7 @@ pub(crate) struct Listing {
     /// The gateway's capacity, relative to that of the others.
     pub(crate) weight: u32,
     pub(crate) connections: u64,
-    /// The gateway's recent growth in connections per second.
+    /// How fast the gateway's number of connections has recently grown, in connections per second.
     pub(crate) growth: u64,
     pub(crate) health: Health,
 }

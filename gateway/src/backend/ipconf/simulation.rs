@@ -111,7 +111,8 @@ impl Outcome {
         self.0.iter().flatten().fold(0.0, |largest, deviation| deviation.abs().max(largest))
     }
 
-    /// How often a gateway went from more than 5 % above the mean to more than 5 % below it, or back.
+    /// How many times a gateway's load went from more than 5 % above the mean load to more than 5 % below it, or the
+    /// reverse.
     fn swings(&self) -> usize {
         let swings_of = |gateway: usize| {
             let outside = self.0.iter().map(|second| second[gateway]).filter(|deviation| deviation.abs() > 0.05);

@@ -25,14 +25,14 @@ use crate::backend::{Caller, Core, Missed, RequestId, SubscribeError, merge_refu
 use crate::wire::convert as wire;
 use crate::wire::operation::{Operation, Who};
 
-/// The operation whose permission a caller needs in order to receive live deliveries.
+/// A caller may receive live deliveries only if it is permitted to request this operation.
 const OPERATION_REQUIRED_FOR_DELIVERY: Operation = Operation::History;
 
 /// The state of one request stream.
 pub(super) struct RequestHandler {
     pub(super) served: Arc<ServerState>,
     pub(super) followed: Arc<LiveQueue>,
-    /// Limits the number of large responses in progress.
+    /// Limits how many large responses to the gateway may be in progress at once.
     pub(super) attaching: Arc<Semaphore>,
     /// Limits concurrent token verifications.
     pub(super) checking: Arc<Throttle>,

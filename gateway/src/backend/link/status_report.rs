@@ -20,7 +20,7 @@ use crate::wire::convert;
 /// Report interval. Client load changes over minutes, not seconds, so this is fresh enough for choosing a gateway.
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 
-/// The state of a gateway's report stream.
+/// The state of the stream on which a gateway reports its status to a core node.
 struct StatusReporter<G> {
     gateway: Weak<G>,
     listen: SocketAddr,

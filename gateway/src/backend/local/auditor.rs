@@ -72,7 +72,7 @@ impl<'a> AuditedAction<'a> {
         Some(AuditedAction { core, operation, actor: actor_name(core, caller), began: core.now(), details })
     }
 
-    /// Records the action with its result, and waits briefly for the entry to be durable.
+    /// Writes the audited action and its result to the audit log, and waits briefly for that entry to be durable.
     pub(crate) async fn finish(mut self, answer: &Result<BytesMut, RequestError>) {
         let Some(mut details) = self.details.take() else { return };
         if let Ok(response) = answer {

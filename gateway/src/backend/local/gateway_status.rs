@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use super::LocalCore;
 use crate::wire::proto;
 
-/// Key prefix of gateways in the cluster metadata.
+/// Prefix of the keys under which gateways are stored in the cluster metadata.
 const GATEWAY_KEY_PREFIX: &str = "gateway/";
 /// An unchanged status is published again after this long.
 const REPUBLISH_MS: u64 = 60_000;

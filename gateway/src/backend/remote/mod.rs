@@ -47,7 +47,8 @@ use crate::wire::operation::{Effect, Operation};
 pub(super) const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 /// How long a request waits for a reachable core node, across all attempts.
 const RETRY_TIME_LIMIT: Duration = Duration::from_secs(10);
-/// The error message for a core node that is not used because it asks gateways to connect to another node.
+/// The error message given when a gateway does not use a core node, because that node has asked gateways to connect
+/// elsewhere.
 const CORE_IS_LEAVING: &str = "the core node is stopping or drained";
 
 /// The client through which a gateway of type `G` reaches core nodes in other processes.

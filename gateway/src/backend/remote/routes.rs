@@ -37,7 +37,7 @@ const LINK_DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 /// Delay before reconnecting to a core node that was unreachable or no longer needed.
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
-/// The routing table, and the links to leaders.
+/// The gateway's routing table, and its links to the core nodes that lead the shards.
 pub(super) struct Routes {
     seeds: Vec<CoreAddress>,
     tls: Option<PeerTls>,

@@ -7,7 +7,7 @@ use std::path::Path;
 /// The default budget if the system reports no memory size.
 const FALLBACK_BYTES: u64 = 4 << 30;
 
-/// The memory that the system allows, in bytes.
+/// The system's limits on this process's memory, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct SystemMemory {
     pub(super) machine: Option<u64>,

@@ -49,7 +49,7 @@ impl TokenBucket {
     }
 }
 
-/// The time in which `tokens` are replenished. Zero if the rate is off.
+/// How long a token bucket takes to regain `tokens` tokens at this rate. Zero if the rate limit is disabled.
 fn time_to_replenish(rate: Rate, tokens: u64) -> Duration {
     let nanos = (rate.period.as_nanos() * u128::from(tokens)).checked_div(u128::from(rate.amount)).unwrap_or(0);
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))

@@ -161,7 +161,8 @@ impl Client {
         self.signed_in.get().is_none().then(|| self.state.lock().hello_timeout_from + timeout)
     }
 
-    /// Restarts the timeout for `hello`, because the client has obtained tokens.
+    /// Restarts the time limit for sending the `hello` handshake. Called when the client has obtained authentication
+    /// tokens.
     pub(crate) fn restart_hello_timeout(&self, now: Instant) {
         self.state.lock().hello_timeout_from = now;
     }

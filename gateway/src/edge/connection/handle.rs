@@ -87,7 +87,7 @@ pub struct SharedState {
     counted: usize,
     /// Whether the connection is marked in the gateway's bitmap of lagging connections.
     is_lagging: bool,
-    /// When the connection's I/O task will be woken to write the queued output.
+    /// How soon the connection's I/O task will be woken to write the queued output.
     due: Urgency,
     closing: bool,
     draining: bool,
@@ -99,7 +99,7 @@ pub enum Urgency {
     /// No wakeup is needed: nothing was queued, or it goes out with output that is already waiting.
     #[default]
     Never,
-    /// After a short delay, because nothing queued so far is urgent.
+    /// Wake the connection's I/O task after a short delay, because none of the output queued so far is urgent.
     Later,
     /// Wake the I/O task through the shared wakeup queue, because the connection is one of many recipients of a log
     /// entry.

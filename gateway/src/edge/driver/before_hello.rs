@@ -16,7 +16,7 @@ pub(crate) const SMALL_FRAME_BYTES: usize = 4 << 10;
 /// How a connection's stream delivers a frame that is larger than [`SMALL_FRAME_BYTES`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LargeFrameBuffering {
-    /// The frame arrives piece by piece, as slowly as the client chooses. So the connection's driver must get a memory
+    /// The client may send the rest of the frame arbitrarily slowly, so the connection's driver must get a memory
     /// permit before buffering it.
     NeedPermit,
     /// The stream has already buffered the whole frame, using a memory permit of its own.

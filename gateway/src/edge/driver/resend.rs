@@ -237,7 +237,8 @@ impl<T: Request> Resends<T> {
         self.numbers
     }
 
-    /// Starts tracking each message individually, because a message has an unknown outcome and must be resent.
+    /// Starts tracking each message of the send requests individually. Called when a message has an unknown outcome and
+    /// must be resent.
     fn begin_recovery(&mut self) {
         let mut recovery = Box::<RecoveryState>::default();
         for open in self.requests.values_mut() {

@@ -111,7 +111,7 @@ impl StateMachine {
         self.heard = Some(now);
     }
 
-    /// Checks that an operation is allowed now.
+    /// Checks that the client may request this operation in the connection's current state.
     pub fn admit(&self, operation: Operation) -> Result<(), RequestError> {
         use Operation::{Hello, Ping};
         let who = operation.about().who;
@@ -161,7 +161,7 @@ impl StateMachine {
         self.closing.get_or_insert(now);
     }
 
-    /// Whether frames are still accepted.
+    /// Whether the connection still accepts frames from the client.
     pub fn is_open(&self) -> bool {
         self.phase != ConnectionPhase::Closed
     }

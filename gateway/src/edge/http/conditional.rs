@@ -11,7 +11,8 @@ use axum::http::{HeaderMap, HeaderName, Method};
 /// What a `GET` or `HEAD` request is answered with.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Selection {
-    /// The whole file. This also answers an unsupported `Range`, such as multiple ranges or other units.
+    /// Respond with the whole file. This is also the response to an unsupported `Range` header, such as one with
+    /// multiple ranges or a unit other than bytes.
     All,
     Part(Range<u64>),
     Unsatisfiable,

@@ -44,7 +44,7 @@ use crate::media::{LocalStore, PartialUpload, SignedUrlParams, StoredFile, Uploa
 
 /// Size of each chunk read or written.
 const CHUNK_BYTES: usize = 256 << 10;
-/// Retry delay for rejected requests.
+/// How long a client is told to wait before retrying a rejected media request.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The response headers that cross-origin scripts may read, in addition to the CORS-safelisted headers.
 const EXPOSED_HEADERS: &str = "accept-ranges, content-disposition, content-range, etag, retry-after, upload-offset";

@@ -83,7 +83,8 @@ impl ServedFile {
         match evaluate_request(method, request, &self.etag, content.len() as u64) {
             Selection::NotModified => (StatusCode::NOT_MODIFIED, headers).into_response(),
             Selection::PreconditionFailed => (StatusCode::PRECONDITION_FAILED, headers).into_response(),
-            // The files are small, so `Range` is ignored, as RFC 9110 allows.
+            // The web client's files are small, so ignore the `Range` header and send the whole file, as RFC 9110
+            // allows.
             Selection::All | Selection::Part(_) | Selection::Unsatisfiable => {
                 (headers, [(CONTENT_TYPE, content_type)], content).into_response()
             }

@@ -53,7 +53,7 @@ pub(super) struct Decoder {
     /// The number of bytes received so far of a fragmented WebSocket message. Tracked until the message's last fragment
     /// begins.
     fragmented_bytes: Option<u64>,
-    /// The payload so far of a control frame.
+    /// The part of a WebSocket control frame's payload that has been received so far.
     control: Vec<u8>,
 }
 

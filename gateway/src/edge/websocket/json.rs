@@ -60,7 +60,7 @@ pub(super) struct JsonRequests {
 /// The result of converting a complete JSON message to a request frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Conversion {
-    /// The message became a request frame of this size.
+    /// The JSON message was converted to a binary request frame of this many bytes.
     Frame(usize),
     /// The message was answered with an error.
     Refused,
@@ -181,7 +181,7 @@ struct ServerMessage {
     error: Option<Json>,
 }
 
-/// Converts a response or push frame to the text of its message.
+/// Converts a binary response or push frame to the JSON text of a WebSocket message.
 pub(super) fn encode_message(frame: &[u8]) -> io::Result<Vec<u8>> {
     let decoded = frame::decode(&mut BytesMut::from(frame), frame.len()).map_err(io::Error::other)?;
     let frame::Frame { header, body } = decoded.ok_or(io::ErrorKind::UnexpectedEof)?;

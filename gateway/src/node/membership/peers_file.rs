@@ -15,7 +15,7 @@ use crate::node::error::StartError;
 
 pub(super) const PEERS_FILE: &str = "peers.toml";
 
-/// The contents of `peers.toml`.
+/// The contents of `peers.toml`, the node's cached list of the cluster's nodes.
 pub(in crate::node) struct CachedPeers {
     pub(in crate::node) list: PeerList,
     /// Whether this node got its replicas by joining the running cluster.

@@ -36,11 +36,11 @@ pub(super) const DAMAGED_DIR: &str = "damaged";
 pub(super) enum ReplicaLossCause {
     /// The journal is corrupt.
     Corrupt,
-    /// The journal has no replicas.
+    /// The journal holds no replica of any shard.
     Missing,
 }
 
-/// The contents of `rejoining.toml`.
+/// The contents of `rejoining.toml`, the file that a node keeps while it rejoins its cluster after losing its replicas.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct Rejoining {
     former_key: Hex,

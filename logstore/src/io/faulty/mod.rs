@@ -47,7 +47,8 @@ pub enum Operation {
 pub enum Survives {
     /// No unsynced data survives. File names revert to the last directory sync.
     Nothing,
-    /// All unsynced data survives, as when only the process crashes.
+    /// All unsynced data survives the simulated crash, as it does when the process crashes but the machine keeps
+    /// running.
     Everything,
     /// Only the first n unsynced bytes of each file survive, in write order, as if a write were torn there. All changes
     /// to file names survive.

@@ -138,7 +138,7 @@ limits! {
     web_devices: 64, "devices", "the oldest connection is closed";
     /// Maximum connected devices per user that have no device class. Applies only if lower than `class_devices`.
     other_devices: 64, "devices", "the oldest connection is closed";
-    /// Connected devices of all classes per user, across the cluster.
+    /// Maximum number of connected devices per user, counting all device classes and the whole cluster.
     user_devices: 64, "devices", "the oldest connection is closed";
     /// Maximum number of a conversation's newest records that are sent when a connection subscribes to live delivery.
     /// The client reads older records from history on demand.

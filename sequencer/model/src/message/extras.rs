@@ -38,7 +38,8 @@ pub struct Extras {
     pub media: Vec<u64>,
 }
 
-/// The media field of [`Extras`]. Decoding only this allocates nothing for the other fields.
+/// A view of [`Extras`] (a message's optional metadata) that has only the media field. Decoding into it skips the other
+/// fields without allocating.
 #[derive(Clone, PartialEq, Eq, Message)]
 struct ExtrasMediaField {
     #[prost(fixed64, repeated, tag = "6")]

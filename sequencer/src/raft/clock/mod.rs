@@ -20,7 +20,7 @@ use crate::raft::transport::Transport;
 use crate::runtime::{self, Instant};
 use offsets::{ClockMedianBounds, ClockOffset, PeerClocks, SKEW_TOLERANCE_MS};
 
-/// Interval between polls of the peers.
+/// How often the peers' clocks are polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Polling interval at startup, until every peer's clock has been sampled. A Raft group elects no leader in its first
 /// 600 ms, which leaves time to check this node's clock before the node can become a leader.

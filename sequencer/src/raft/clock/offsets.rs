@@ -27,7 +27,7 @@ const SAMPLE_LIFETIME: Duration = Duration::from_secs(600);
 /// How far two clocks may drift apart, including gradual adjustments (slew), while [`SAMPLES_MAX`] samples are taken.
 const DRIFT_ALLOWANCE_MS: i64 = 20;
 
-/// How many milliseconds a clock is ahead of this node's monotonic one.
+/// How many milliseconds another clock is ahead of this node's monotonic clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ClockOffset(i64);
 

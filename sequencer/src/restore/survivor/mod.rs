@@ -57,7 +57,7 @@ pub struct LogEnd {
     pub shard: ShardId,
     /// The last entry. Of two logs, the one with the higher term is newer, and in the same term the longer one.
     pub last: LogId,
-    /// The log time at the last entry.
+    /// The shard's log time (the latest timestamp in its log) as of the last entry.
     pub time: TimeMs,
     /// The nodes that vote in the shard's last Raft membership; during a change, the old and the new ones.
     pub voters: BTreeSet<NodeId>,

@@ -75,7 +75,8 @@ impl Person {
     }
 }
 
-/// Reads a contact. The star and tag flags use bits that are zero in old rows.
+/// Decodes a stored contact. The flags for "starred" and "has tags" use bits that are zero in rows written before those
+/// features existed.
 fn read_contact(f: &mut Fields<'_>) -> Result<Contact, Malformed> {
     let flags = f.u8()?;
     Ok(Contact {

@@ -55,7 +55,7 @@ pub(super) fn read_settings(f: &mut Fields<'_>) -> Result<GroupSettings, Malform
     })
 }
 
-/// Writes the optional parts that follow [`put_settings`], each with its tag.
+/// Writes the optional group settings, each with its tag. They follow the main settings that [`put_settings`] writes.
 pub(super) fn put_optional_settings(out: &mut BytesMut, settings: &GroupSettings) {
     if settings.slow_seconds > 0 {
         out.u8(PART_SLOW_MODE);

@@ -29,7 +29,7 @@ const INITIAL_BUFFER_BYTES: usize = 128;
 
 /// A state row that is stored in a segment as one value.
 pub(crate) trait StateRow: Sized {
-    /// Writes the fields after the version.
+    /// Writes the row's fields, which follow its version byte.
     fn put(&self, out: &mut BytesMut);
 
     /// Decodes the fields after the version, as encoded by `put`.

@@ -89,6 +89,6 @@ pub struct GroupRow {
     pub asked: BodyHash,
     /// The current number of members.
     pub member_count: u32,
-    /// The log time at which the group was created.
+    /// When the group was created, by the timestamps of the shard's log.
     pub created: TimeMs,
 }

@@ -69,7 +69,7 @@ pub struct Pending {
     pub user: UserId,
     /// The inviter, or the user themselves for a join request.
     pub by: UserId,
-    /// The log time at which the invitation or join request was made.
+    /// When the invitation or join request was made, by the timestamps of the shard's log.
     pub since: TimeMs,
 }
 

@@ -30,7 +30,7 @@ impl InGroup {
     /// Maximum length of a member's nickname in a group, in bytes.
     pub const NICKNAME_BYTES_MAX: usize = 128;
 
-    /// Whether any field that exists at format level 1 is set. Those are all the fields except `name_at_leave`.
+    /// Whether any field that format level 1 can store is set. That level can store every field except `name_at_leave`.
     pub(crate) fn has_level_1_fields(&self) -> bool {
         self.wrote_at > TimeMs(0) || !self.nickname.is_empty() || self.confirmed > SeqId(0)
     }

@@ -64,7 +64,7 @@ pub struct Reactor {
 }
 
 impl ChangesRow {
-    /// The number of consecutive messages that one row covers.
+    /// The number of consecutive messages whose edit and reaction state is stored in one row.
     pub const MESSAGES: u64 = 32;
 
     /// The page number of the state row that stores a message's edits and reactions.
@@ -98,7 +98,7 @@ impl ChangesRow {
 impl Changed {
     /// Maximum edits of one message. A user who needs more can send another message.
     pub const EDITS_MAX: usize = 100;
-    /// Maximum distinct reactions to one message. More would only be clutter.
+    /// Maximum number of distinct reactions to one message. More than this would clutter the display.
     pub const REACTIONS_MAX: usize = 32;
 
     /// The index of this reaction in `reactions`, if at least one user has it.
@@ -196,7 +196,7 @@ impl ReactorsRow {
 }
 
 impl Reactor {
-    /// Whether the user has the reaction at index `place` of the message's reaction list.
+    /// Whether this user has added the reaction that is at index `place` in the message's reaction list.
     pub fn has(&self, place: usize) -> bool {
         self.reactions & 1 << place != 0
     }

@@ -106,7 +106,7 @@ impl OwnRow {
         self.owned.iter().map(|bits| bits.count_ones()).sum()
     }
 
-    /// Advances log time to an entry's timestamp, if that is later.
+    /// Advances the shard's log time (the latest timestamp in its log) to an entry's timestamp, if that is later.
     pub fn advance(&mut self, entry: TimeMs) {
         self.time = OwnRow::advance_log_time(self.time, entry);
     }
@@ -139,7 +139,8 @@ impl OwnRow {
         self.last_user = self.last_user.max(taken(user.0 >> 21, OwnRow::USER_IDS_PER_MS));
     }
 
-    /// Whether this shard could still issue this record id.
+    /// Whether this record id is later than the last one that this shard issued, so that the shard could still issue
+    /// it.
     pub(crate) fn could_still_issue_id(&self, record: ServerMsgId) -> bool {
         (record.0 >> 22, (record.0 & 0x3ff) as u16) > self.last_record
     }

@@ -53,7 +53,8 @@ pub(crate) enum Forwarded {
 pub(crate) struct ForwardedAnswer {
     /// The leader, as far as the responder knows.
     pub(crate) leader: Option<NodeId>,
-    /// The responder's applied index. The results reflect no later entry.
+    /// The index of the last log entry that the responding node has applied. The results do not depend on any later
+    /// entry.
     pub(crate) applied: LogIndex,
     /// The result of each forwarded command.
     pub(crate) results: ProposalResult,

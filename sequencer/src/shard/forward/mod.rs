@@ -437,7 +437,7 @@ impl Forwarder {
                 let _ = runtime::within(CLOSE_GRACE_PERIOD, under_way.collect::<()>()).await;
                 return;
             }
-            // Poll in-flight work first, because nothing else drives it. The fixed order keeps simulations
+            // Poll the in-flight work first, because nothing else polls it. The fixed polling order keeps simulations
             // deterministic.
             tokio::select! {
                 biased;

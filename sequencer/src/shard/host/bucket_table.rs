@@ -29,7 +29,7 @@ pub(in crate::shard) struct ShardLayout {
 }
 
 impl ShardLayout {
-    /// The layout of a new cluster.
+    /// Creates the shard layout of a new cluster, which assigns the hash buckets to `shards` shards.
     pub(crate) fn new(history: HistoryId, shards: u16) -> ShardLayout {
         ShardLayout { history, table: divide_buckets_evenly(shards) }
     }

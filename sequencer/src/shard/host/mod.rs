@@ -56,7 +56,7 @@ pub struct Sequencer {
 /// The tasks and services that stop with the sequencer.
 #[derive(Default)]
 pub(super) struct RunningTasks {
-    /// Owns the Raft ticker and the polling of the peers' clocks.
+    /// The shard opener, which also owns the task that ticks the Raft groups and the task that polls the peers' clocks.
     pub(super) opener: Option<Arc<ShardOpener>>,
     pub(super) membership: Option<MembershipTasks>,
     pub(super) proposers: Vec<Task<()>>,

@@ -37,7 +37,7 @@ impl Sequencer {
         nodes.tonic.send_request(node, question).await.map_err(|status| status.message().to_string())
     }
 
-    /// Installs the handler for other nodes' `ask_node` requests.
+    /// Installs the handler for the requests that other nodes send with `ask_node`.
     pub fn answer_nodes(&self, answers: Box<Answers>) {
         if let Some(nodes) = self.running_peer_connections() {
             nodes.questions.set_handler(answers);

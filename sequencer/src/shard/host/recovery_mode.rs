@@ -27,7 +27,7 @@ const SEGMENTS_DIR: &str = "segments";
 /// Bytes of log entries that are read and applied per batch.
 const REPLAY_BATCH_BYTES: usize = 4 << 20;
 
-/// Opens the intact part of every shard.
+/// Opens every shard in read-only recovery mode, using only the undamaged part of its log.
 pub(crate) async fn open(options: SequencerOptions, journal: Journal, damage: JournalDamage) -> Result<Sequencer> {
     let cache = Arc::new(BlockCache::new(options.block_cache_bytes));
     let opening = RecoveryModeShardOpener {

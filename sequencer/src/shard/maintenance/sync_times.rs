@@ -36,8 +36,8 @@ impl SyncTimes {
     pub(super) fn record(&mut self, totals: SyncTotals, interval: Duration) -> bool {
         let before = std::mem::replace(&mut self.totals, totals);
         let sample = match totals.finished - before.finished {
-            // A single sync has been running for the whole interval and may never finish, so use the interval as the
-            // sample.
+            // A single disk sync has been running for the whole measurement interval and may never finish, so report
+            // the interval's length as its duration.
             0 if before.started > before.finished => interval,
             0 => return false,
             syncs => (totals.time - before.time).div_f64(syncs as f64),

@@ -34,7 +34,7 @@ use governor::MemoryGovernor;
 pub struct MemoryBudget {
     /// The total budget, in bytes, for all the memory that [`MemoryUsage`] counts.
     pub shared_bytes: u64,
-    /// The resident size of the process above which caches shrink further.
+    /// When the process's resident memory exceeds this many bytes, the caches are shrunk further.
     pub resident_bytes_max: u64,
     /// The resident size at which the limit on messages held in memory is at its lowest. As the resident size grows
     /// from `resident_bytes_max` towards this value, new messages are refused sooner and sooner.

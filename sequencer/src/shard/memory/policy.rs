@@ -44,7 +44,7 @@ pub(super) struct ShardLoad {
     pub(super) had_recent_burst: bool,
 }
 
-/// The limits and actions that apply until the next measurement.
+/// The memory limits and actions that apply until memory usage is next measured.
 #[derive(Debug)]
 pub(super) struct MemoryDecision {
     pub(super) pressure: Pressure,

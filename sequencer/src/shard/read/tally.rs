@@ -29,8 +29,8 @@ const READ_BATCH_BYTES: usize = 1 << 20;
 /// One shard's cache of per-sender message counts for each page of records, used for unread counts.
 pub(crate) struct SenderCountCache {
     pages: Cache<PageKey, Arc<SenderCounts>, SenderCountsWeigher>,
-    /// No log entry after this index has erased a message. It is an upper bound, and may be later than the last
-    /// erasure.
+    /// An upper bound on the index of the last log entry that erased a message. No entry after this index has erased
+    /// one.
     erased_at: AtomicU64,
 }
 

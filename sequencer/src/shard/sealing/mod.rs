@@ -126,7 +126,7 @@ struct SealProgress {
     seals: Option<FailureStreak>,
     /// The number of failed attempts since startup to seal (write journal entries to a segment file).
     failures: u64,
-    /// The error that blocks merges, if any.
+    /// The error that prevents this shard's segments from being merged, if any.
     merges: Option<String>,
 }
 

@@ -81,7 +81,8 @@ impl ReplayedShard {
         self.apply(&Entry { id, kind: EntryKind::Normal, payload })
     }
 
-    /// Changes the state without a command. The change reaches a segment only if an entry is applied after it.
+    /// Modifies the shard's state directly, rather than through a logged command. The change is written to a segment
+    /// file only if a log entry is applied after it.
     pub(crate) fn change_state(&mut self, change: impl FnOnce(&mut ShardState)) {
         self.core.with_state(change);
     }

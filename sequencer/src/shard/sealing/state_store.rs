@@ -127,8 +127,8 @@ fn matching_or_empty_store(
     if store_position_matches_manifest(before, &mark)
         && let Some(info) = segment_ending_at(now, mark.ordinal)
     {
-        // The store remembers the last segment that was applied to it. Compaction has since made that segment the end
-        // of a merged segment, so make the store refer to the merged segment instead.
+        // The store remembers the last segment that was applied to it. Compaction has since merged that segment with
+        // earlier ones, so make the store refer to the merged segment instead.
         store.rename_absorbed(info.identity.0)?;
         return Ok(store);
     }

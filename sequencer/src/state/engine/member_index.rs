@@ -47,8 +47,8 @@ pub(in crate::state) struct MemberIndex {
     current: Layer,
     /// The read-only index layers, oldest first. Each covers the log entries between two `Seal` commands.
     frozen: VecDeque<Arc<Layer>>,
-    /// The oldest layer in `frozen` is merged into `base` one hash table at a time. This is the index of the next
-    /// table.
+    /// The oldest layer in `frozen` is merged into `base` one hash table at a time. This is the index of the next table
+    /// to merge.
     fold_next: usize,
     /// The memberships that are older than those in the read-only layers (`frozen`), merged into one layer. `None` once
     /// they are stored only on disk.
@@ -168,7 +168,7 @@ impl MemberIndex {
         self.prefetch_user_in_each_layer(user, Sharded::prefetch_tags, Table::prefetch_tags);
     }
 
-    /// Prefetches the user's conversation lists.
+    /// Prefetches the lists of a user's conversations into the CPU cache.
     #[inline]
     pub(in crate::state) fn prefetch_memberships(&self, user: UserId) {
         self.prefetch_user_in_each_layer(user, |layer, hash| _ = layer.prefetch_row(hash), Table::prefetch_row);

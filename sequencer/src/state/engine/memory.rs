@@ -15,7 +15,8 @@ use crate::state::{Brought, ShardState, StateSource};
 /// Estimates of the memory that a shard's state holds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct StateMemory {
-    /// Bytes of the message ids in the dedup window, plus older ids whose segment file is not published yet.
+    /// Memory, in bytes, used by the message ids kept to recognize retries (the dedup window), plus older ids whose
+    /// segment file is not yet listed in the manifest.
     pub(crate) dedup_bytes: u64,
     /// Bytes of the state rows changed since the last `Seal` command (a flush of the journal to a segment).
     pub(crate) written_row_bytes: u64,
@@ -53,7 +54,8 @@ impl ShardState {
         self.dedup.expiry()
     }
 
-    /// Whether [`ShardState::compact_dedup`] has work to do.
+    /// Whether [`ShardState::compact_dedup`] has work to do on the table of message ids that is used to recognize
+    /// retries.
     pub(crate) fn can_compact_dedup(&self) -> bool {
         self.dedup.can_compact(self.released)
     }

@@ -23,7 +23,7 @@ const PREFETCH_DISTANCE: usize = 4;
 
 /// The lookup keys of the state that applying one send command reads.
 pub(in crate::state) struct SendKeys {
-    /// The hash of the message id.
+    /// The hash of the message id, used to look up whether the send is a retry.
     pub id: u64,
     pub conversation: PrefetchTarget,
     /// The sender's member row, needed only in groups. For a 1:1, the conversation row stores who may send.

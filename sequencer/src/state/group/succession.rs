@@ -26,7 +26,8 @@ pub struct HeirSearch<'a> {
     best: Option<SuccessorRank>,
 }
 
-/// A candidate's rank, where lower is better: (not an admin, join seq_id, user id).
+/// A group member's rank as a candidate for the next owner, where lower is better: (not an admin, join seq_id, user
+/// id).
 type SuccessorRank = (bool, SeqId, UserId);
 
 impl<'a> HeirSearch<'a> {

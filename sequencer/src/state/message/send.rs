@@ -13,8 +13,7 @@ use crate::state::engine::prefetch_sends::SendKeys;
 use crate::state::group::slow_mode::check_slow_mode;
 use crate::{Applied, Outcome, Refusal};
 
-/// The overhead in bytes that is counted for each record, on top of its body, in the size of the shard's data that is
-/// not yet in segment files.
+/// Bytes added to each record's body size when measuring how much of a shard's data is not yet in segment files.
 pub(in crate::state) const UNSEALED_RECORD_OVERHEAD_BYTES: u64 = 72;
 
 impl ShardState {

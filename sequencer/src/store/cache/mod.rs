@@ -62,7 +62,7 @@ impl Mark {
 /// A key and its value.
 pub type KeyValue = (Bytes, Bytes);
 
-/// The result of opening a store.
+/// The result of opening a shard's state store, the on-disk cache of its state rows.
 pub struct Opened {
     /// The store.
     pub cache: StateCache,
@@ -497,7 +497,7 @@ fn read_verified_value(
     Ok(Some(Bytes::copy_from_slice(value)))
 }
 
-/// Whether this is an error with which the backend reports corruption.
+/// Whether this I/O error is the storage backend's way of reporting corruption.
 fn is_corruption_error(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
 }

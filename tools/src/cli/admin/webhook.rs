@@ -12,7 +12,7 @@ use crate::common::exit::Failure;
 use crate::common::output::{Globals, Printer, Row};
 use crate::common::stdin;
 
-/// Maximum size of a piped secret; more than any server accepts.
+/// Maximum size of a webhook secret read from a pipe. It is larger than any secret that a server accepts.
 const SECRET_BYTES_MAX: u64 = 64 << 10;
 
 /// Arguments of `skein webhook`.

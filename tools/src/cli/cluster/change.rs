@@ -87,7 +87,7 @@ impl NodeArgs {
 }
 
 impl DrainArgs {
-    /// The request to drain the node.
+    /// Builds the request to drain the node, which moves its leaderships and clients to other nodes.
     pub fn drain(self) -> Request {
         self.into_action_or_cancel_request(NodeAction::Drain)
     }
@@ -208,7 +208,7 @@ impl Request {
         let (mut answered, mut stage) = (Instant::now(), String::new());
         loop {
             match connection.node_change(accepted.node).await {
-                // Keep polling, because the server that answered may not have applied the change yet.
+                // Keep polling, because the server that answered may not have applied the requested cluster change yet.
                 Ok(change) if change.map_version < accepted.map_version && change.state != "removed" => {}
                 Ok(change) if change.is_finished => return Ok(change),
                 Ok(change) => {

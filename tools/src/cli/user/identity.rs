@@ -70,7 +70,7 @@ impl Identity {
     /// Resolves the credentials from options and environment.
     pub fn of(globals: &Globals) -> Result<Identity, Failure> {
         let named = chosen(globals);
-        // A token that was read from a file may have kept its byte order mark and CR.
+        // A token that was read from a file may still contain the file's byte order mark and a carriage return.
         let token = std::env::var(TOKEN_VARIABLE).ok().map(|token| token.replace('\u{feff}', "").trim().to_owned());
         let token = token.filter(|token| !token.is_empty());
         let named_by_variable = named.is_some() && std::env::var("SKEIN_PROFILE").ok() == named;

@@ -220,7 +220,8 @@ pub struct SideConnection<'a> {
 }
 
 impl SideConnection<'_> {
-    /// Looks up names, retrying for a while so that a server restart does not cause a failure.
+    /// Looks up the names needed to display `records`, retrying for a while so that a server restart does not cause a
+    /// failure.
     pub async fn fetch_for_records(&mut self, names: &mut Names, records: &[Record]) -> Result<(), Failure> {
         let give_up_at = Instant::now() + NAME_LOOKUP_TIMEOUT;
         loop {

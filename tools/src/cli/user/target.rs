@@ -13,7 +13,7 @@ use crate::common::ids::parse_id;
 
 /// Number of conversations fetched per request.
 const CONVERSATIONS_PER_PAGE: u32 = 200;
-/// Maximum number of pages searched for a group name.
+/// Maximum number of pages of the conversation list that are searched when looking up a group by name.
 const PAGES_MAX: usize = 500;
 
 /// Command-line options that select one conversation.

@@ -48,7 +48,7 @@ pub fn fetch(remote: &Remote, sets: &[Arc<SegmentSet>], store: &Store, link: Opt
         }
         fetch_segment(remote, info, root, link, &progress)?;
         if let Err(error) = verify_segment(&staged, info, &cache) {
-            // Remove the file, or the next backup would assume that it has been verified.
+            // Remove the file. If it stayed, the next backup would wrongly assume that it had been verified.
             remove_if_exists(&root.join(info.path()))?;
             return Err(error);
         }

@@ -69,8 +69,8 @@ pub(super) fn restore_shards(
     let copy_segments = |set: &Arc<SegmentSet>| copy_segments(set, &Erased::new(), store, place, &progress);
     let bases = sets.iter().map(copy_segments).collect::<anyhow::Result<Vec<Manifest>>>()?;
     let trails = moment.entry_chains(store)?;
-    // The progress total is doubled because the entries are read twice: to find where each shard ends, and to apply
-    // them.
+    // The progress total is doubled because the log entries are read twice: first to find the entry at which each
+    // shard's replay must stop, then to apply them.
     let replayed = Progress::begin("replayed", 2 * entries::count_entries_in_chain(&moment.saves));
     let entries = |shard| -> anyhow::Result<EntryRun<'_, anyhow::Error>> {
         let entries =

@@ -107,7 +107,7 @@ impl Store {
         Ok(StoredFile { file: self.disk().open(path)?, offset: 0 })
     }
 
-    /// Creates the store if needed, and reserves the next backup number.
+    /// Creates the backup store if it does not exist, and reserves the next backup number.
     pub fn reserve(&self) -> anyhow::Result<Reservation> {
         if let Some(bucket) = &self.bucket {
             return Ok(Reservation { number: self.reserve_in_bucket(bucket)?, _directory_lock: None });
@@ -225,7 +225,7 @@ impl Store {
         save.shards.iter().map(open).collect()
     }
 
-    /// Returns the directory in which a new backup's entries files are written.
+    /// Returns the directory for the files that hold a new backup's log entries.
     pub fn entries_dir(&self, save: u64) -> PathBuf {
         self.root.join(LOG_ENTRIES_DIR).join(format!("{save:010}"))
     }

@@ -110,7 +110,7 @@ impl Relation {
         Some(Relation { user: Number(user.0), peer: Number(peer.0), exists })
     }
 
-    /// Converts this line to a relation row.
+    /// Converts this line of the export to a relation row: one user's stored relationship with another.
     pub fn row(&self) -> RelationRow {
         RelationRow { peer: if self.exists { Peer::Known } else { Peer::Unknown } }
     }

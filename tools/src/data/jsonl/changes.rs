@@ -64,7 +64,7 @@ impl ReactorLine {
         (reactions != 0).then_some(ReactorLine { seq: seq.0, user: Number(user.0), reactions })
     }
 
-    /// Converts this line to the message's seq_id and the stored form of the user's reactions.
+    /// Converts this line of the export to the seq_id of a message and the stored form of one user's reactions to it.
     pub fn reactor(&self) -> (SeqId, Reactor) {
         let reactor = Reactor { user: UserId(self.user.0), reactions: self.reactions, ..Reactor::default() };
         (SeqId(self.seq), reactor)

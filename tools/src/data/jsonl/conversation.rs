@@ -93,8 +93,8 @@ pub struct Direct {
     /// Whether the user with the lower id may send, as two permission bits. Each of the two shards that hold the users'
     /// accounts sets one bit.
     pub low: u8,
-    /// Whether the user with the higher id may send. There is one permission bit from each of the two shards that hold
-    /// the users' accounts.
+    /// Whether the user with the higher id may send in this 1:1 conversation. There is one permission bit from each of
+    /// the two shards that hold the users' accounts.
     pub high: u8,
 }
 

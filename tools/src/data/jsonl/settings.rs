@@ -39,7 +39,7 @@ pub struct Settings {
     /// Whether ordinary members who may post may also pin messages.
     #[serde(default, skip_serializing_if = "is_default")]
     pub members_pin: bool,
-    /// Pinned messages: seq_id, pinning user, time.
+    /// Pinned messages, each as (seq_id of the message, user who pinned it, time of pinning).
     #[serde(default, skip_serializing_if = "is_default")]
     pub pins: Vec<(u64, Number, u64)>,
     /// The invite links. Each is a tuple of the hash of its secret, its creator, its expiry time and its remaining

@@ -40,7 +40,7 @@ impl Arrivals {
         Some(due_ns)
     }
 
-    /// Returns when the next frame is due, or `None` if there are no more.
+    /// Returns the time at which the benchmark must send its next frame, or `None` if there are no more to send.
     pub fn next_due(&self, now_ns: u64) -> Option<u64> {
         let due_ns = if self.step_ns == 0.0 { now_ns.max(self.next_ns) } else { self.next_ns };
         (due_ns < self.end_ns).then_some(due_ns)

@@ -93,7 +93,7 @@ struct Report {
     /// Attaches (subscriptions of a connection to live delivery) per second of CPU time, counting the gateway and the
     /// core node together.
     attaches_per_cpu_s: f64,
-    /// Memory of the core node per additional subscribed user.
+    /// How much the core node's memory grows, in bytes, for each additional user subscribed to live delivery.
     announced_user_bytes: Option<f64>,
     gates: Vec<Gate>,
 }

@@ -220,7 +220,8 @@ impl Printable for Report {
         &self.gates
     }
 
-    /// Always 0, because the benchmark aborts if a connection fails to subscribe to live delivery.
+    /// Returns the number of errors, which is always 0: the benchmark aborts if a connection fails to subscribe to live
+    /// delivery.
     fn faults(&self) -> u64 {
         0
     }

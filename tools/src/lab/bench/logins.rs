@@ -64,7 +64,7 @@ struct LoginOutcomes {
     busy: u64,
     others: u64,
     turns: usize,
-    /// Total duration of the periods with logins.
+    /// Total duration, in nanoseconds, of the benchmark periods during which logins were running.
     measured_ns: u64,
 }
 

@@ -15,7 +15,7 @@ const ITERATIONS: u32 = 100_000;
 /// Array elements per page.
 const ELEMENTS_PER_PAGE: usize = 4096 / size_of::<u32>();
 
-/// Cost of each operation in isolation, in nanoseconds.
+/// The measured cost of basic operations on this machine, each run in isolation, in nanoseconds.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Machine {
     /// The duration of a trivial system call.

@@ -22,7 +22,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Creates the reader's account and their empty conversations.
+    /// Creates the account of the benchmark user who will catch up (the reader), and that user's empty conversations.
     pub async fn create(target: &Target, conversations: usize) -> Result<Reader, Failure> {
         let names = (1..=WRITERS).map(|n| format!("bench-writer-{n}")).chain(["bench-reader".into()]);
         let (server, mut writers) =

@@ -19,7 +19,8 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// Creates a target that is met if the measured value `is` does not exceed `wanted`.
+    /// Creates a pass/fail benchmark target named `what`. It is met if the measurement (the parameter `is`) does not
+    /// exceed the limit `wanted`.
     pub fn at_most(what: &'static str, is: f64, wanted: f64) -> Gate {
         Gate { what, is, wanted, met: is <= wanted }
     }

@@ -37,7 +37,7 @@ pub struct SideLoad {
 pub struct SideLoadReport {
     /// Messages per second.
     pub rate: f64,
-    /// Send-to-receive latency without the heavy workload.
+    /// Send-to-receive latency of the light side load when it runs alone, without the benchmark's main workload.
     pub alone_ms: Percentiles,
     /// Send-to-receive latency during the heavy workload.
     pub beside_ms: Percentiles,

@@ -85,7 +85,7 @@ struct Report {
     /// Latency of other users' messages during the catch-up.
     #[serde(skip_serializing_if = "Option::is_none")]
     beside: Option<SideLoadReport>,
-    /// Number of catch-ups that ran while the other users' latency was measured.
+    /// Number of times that the catch-up was repeated while the other users' message latency was being measured.
     #[serde(skip_serializing_if = "Option::is_none")]
     times_beside: Option<u64>,
     gates: Vec<Gate>,
@@ -161,7 +161,8 @@ async fn receive_until_caught_up(pushes: &mut Pushes, received: &mut CatchUpData
     }
 }
 
-/// Compares what was received with `acked`: each conversation's message count and last seq_id.
+/// Checks the data received during catch-up against `acked`, which gives each conversation's number of acknowledged
+/// messages and last seq_id.
 fn verify_catch_up(reader: &Reader, acked: &[(u64, u64)], received: &CatchUpData) -> anyhow::Result<Report> {
     let written: HashMap<Id, (u64, u64)> = reader.pairs.iter().map(|pair| pair.id).zip(acked.iter().copied()).collect();
     let with_news = written.values().filter(|(count, _)| *count > 0).count() as u64;

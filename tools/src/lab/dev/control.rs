@@ -49,7 +49,8 @@ pub struct ControlPort {
 }
 
 impl ControlPort {
-    /// Listens, and writes the control file into the cluster's directory.
+    /// Starts listening on the development cluster's control port, and writes the control file into the cluster's
+    /// directory.
     pub fn open(dir: &Path) -> anyhow::Result<ControlPort> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;

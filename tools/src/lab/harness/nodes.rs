@@ -55,7 +55,8 @@ pub struct ClusterSpec {
 }
 
 impl ClusterSpec {
-    /// Returns the specification of a cluster with a dev node's default shard count, on any free ports.
+    /// Returns the specification of a cluster that listens on any free ports and has the default shard count of a
+    /// development node.
     pub fn dev(nodes: u16) -> ClusterSpec {
         ClusterSpec { nodes, shards: Config::dev().shards, level: Level::NEWEST, ports: Ports::Any, peers: None }
     }

@@ -41,7 +41,7 @@ pub enum SideRequest {
 /// Connection state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectionState {
-    /// Disconnected; connect at the given time.
+    /// The connection is down, and should be opened at the given time.
     Down(Instant),
     /// The `hello` request was sent, and the server has not responded yet.
     Greeting,
@@ -120,8 +120,8 @@ pub struct Player {
     pub caught_up: bool,
     /// When the connection last sent anything.
     pub quiet_since: Instant,
-    /// Indexes of the member views whose conversations the server reported as having new records. Kept until the
-    /// catch-up completes.
+    /// The conversations for which the server reported new records, as indexes of the replay's per-member views of
+    /// them. Kept until the connection has caught up.
     pub news: Vec<u32>,
     queue: VecDeque<u32>,
     in_flight: VecDeque<InFlightFrame>,

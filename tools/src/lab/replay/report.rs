@@ -75,7 +75,8 @@ impl Counters {
         }
     }
 
-    /// Counts a mismatch, and prints it if it is among the first few.
+    /// Counts a difference between an expected and an actual result of the replay, and prints it if it is among the
+    /// first few.
     pub fn mismatch(&mut self, what: impl FnOnce() -> String) {
         self.mismatches += 1;
         if self.mismatches <= MISMATCHES_PRINTED_MAX {
@@ -128,7 +129,7 @@ pub struct Report {
     pub send_to_durable_ms: Percentiles,
     /// Latency from a message's first send attempt to live delivery.
     pub send_to_receive_ms: Percentiles,
-    /// Deliveries read from history after an interruption.
+    /// Number of messages that a client missed during an interruption and then read from history.
     pub filled_from_history: u64,
     /// Temporary refusals, each of which was retried.
     pub refusals_retried: u64,

@@ -65,7 +65,8 @@ fn choose_membership_change(chance: &mut SmallRng, user: UserId, room: &Room) ->
         return Some(MembershipAction::Leave);
     }
     let other = room.people[chance.random_range(0..room.people.len())];
-    // Choose additions more often than removals, because only the owner adds members while any member can leave.
+    // Add group members more often than they are removed, because only the owner adds members while any member can
+    // leave.
     match chance.random_range(0..4) {
         _ if other == owner => None,
         0 => Some(MembershipAction::Remove(other)),

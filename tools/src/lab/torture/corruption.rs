@@ -1,4 +1,5 @@
-//! The faults that overwrite bytes in a node's files. The node must repair itself from its peers, without a command.
+//! The faults that overwrite bytes in a node's files. The node must then repair itself from its peers, without any
+//! operator command.
 
 use std::fs::File;
 use std::os::unix::fs::{FileExt, MetadataExt};

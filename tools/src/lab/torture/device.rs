@@ -64,7 +64,7 @@ pub struct Device {
     /// Index in `listen` of the address for the client's first connection. It is assigned so that every server process
     /// gets clients. Later connections choose an address at random.
     pub first_entry: Option<usize>,
-    /// Whether the client never drops its connection or restarts on purpose.
+    /// If true, the test client never deliberately drops its connection or restarts.
     pub keeps_connection: bool,
     /// Whether the client sends single messages instead of bursts.
     pub sends_singly: bool,

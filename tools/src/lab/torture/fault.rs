@@ -8,7 +8,7 @@ use super::history::Replica;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultKind {
-    /// kill -9, then a restart from disk.
+    /// Kill the node with `kill -9`, then restart it from its data on disk.
     Kill,
     /// kill -9 of all nodes at once, then a restart from disk.
     KillAll,
@@ -127,7 +127,7 @@ impl FaultKind {
         FaultKind::MEMBERSHIP.contains(&self) || self == FaultKind::CorruptJournal
     }
 
-    /// Whether the fault destroys a copy of the data. Only one such fault is active at a time.
+    /// Whether the fault destroys one replica's copy of the data. Only one such fault is active at a time.
     pub fn destroys_data(self) -> bool {
         FaultKind::CORRUPTION.contains(&self) || self == FaultKind::LostDisk
     }

@@ -34,7 +34,8 @@ pub struct Injector {
     pub(super) kills_changing_nodes: bool,
     /// One lock per process, held while a fault is active on that process.
     processes: Mutex<BTreeMap<Replica, Arc<AsyncMutex<()>>>>,
-    /// Held from when a fault destroys one copy of the data until that fault is over.
+    /// A lock that is held from when a fault destroys one replica's data until that fault is over, so that such faults
+    /// do not overlap.
     redundancy: AsyncMutex<()>,
 }
 
@@ -74,8 +75,8 @@ impl Injector {
         Ok(())
     }
 
-    /// Injects each fault at its planned time, even if others are active, unless an invariant makes it wait. Returns
-    /// when all are healed. Faults that have waited beyond `end` are skipped.
+    /// Injects each fault at its planned time, even if other faults are active, unless it may not overlap with one of
+    /// them and must wait. Returns when all are healed. Faults that have waited beyond `end` are skipped.
     pub async fn inject_overlapping(self, plan: Vec<Injection>, end: Option<Duration>) -> anyhow::Result<()> {
         let (began, injector) = (tokio::time::Instant::now(), &self);
         let mut queues: BTreeMap<Replica, Vec<Injection>> = BTreeMap::new();

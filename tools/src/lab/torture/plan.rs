@@ -75,8 +75,9 @@ pub struct Injection {
     pub replica: Replica,
     /// The kind of fault.
     pub kind: FaultKind,
-    /// How long the fault lasts. A kill lasts until the restart. Faked fsyncs last until the simulated power loss.
-    /// A procedure, such as a membership change, also lasts until the cluster has completed it.
+    /// How long the fault lasts. For a killed process, this is the time until its restart. For faked fsyncs, it is the
+    /// time until the simulated power loss. An administrative procedure, such as a membership change, lasts at least
+    /// until the cluster has completed it.
     pub lasts: Duration,
     /// The phases of a network partition, each as the blocked traffic and its duration. Empty for other faults.
     pub cuts: Vec<(Cut, Duration)>,

@@ -97,7 +97,7 @@ impl Recorder {
         faults.insert(faults.partition_point(|other| other.from_ns <= fault.from_ns), fault);
     }
 
-    /// Records the end of the load.
+    /// Records the time at which the test clients stopped generating load.
     pub fn end_load(&self) {
         self.history.lock().end_ns = self.now_ns();
     }
@@ -130,7 +130,7 @@ impl Recorder {
         (!self.is_full.load(Ordering::Relaxed)).then(|| self.history.lock().events.len())
     }
 
-    /// Takes the history out of the recorder.
+    /// Removes the recorded event history from the recorder and returns it.
     pub fn take(&self) -> History {
         std::mem::take(&mut *self.history.lock())
     }

@@ -71,7 +71,7 @@ fn upgrade_steps(nodes: u16, gateways: u16) -> Vec<UpgradeStep> {
 }
 
 impl RollingUpgrade {
-    /// Performs all steps, spread evenly over the time until `end`.
+    /// Performs all steps of the upgrade test, spread evenly over the time until `end`.
     pub async fn run(self, end: Duration) -> anyhow::Result<()> {
         let (began, steps) = (tokio::time::Instant::now(), upgrade_steps(self.nodes, self.gateways));
         let gap = end / (steps.len() as u32 + 1);

@@ -65,7 +65,8 @@ pub(in crate::service) struct Sender {
     /// For each connection, the requests queued behind a request on the slow path. A connection has an entry exactly as
     /// long as its slow-path task is running.
     slow: Mutex<HashMap<ConnectionId, VecDeque<SendRequest>>>,
-    /// The number of entries in `slow`, so that the fast path needs no lock.
+    /// The number of connections in `slow`, whose sends take the slow path. It is kept separately so that the fast path
+    /// can check it without a lock.
     slow_connections: AtomicUsize,
 }
 
@@ -144,7 +145,7 @@ impl Sender {
         tokio::spawn(Arc::clone(self).run_slow_path(request));
     }
 
-    /// Processes a connection's requests until its queue is empty.
+    /// Processes a connection's queued send requests, starting with `first`, until its queue is empty.
     async fn run_slow_path(self: Arc<Self>, first: SendRequest) {
         let origin = first.origin;
         let mut next = Some(first);
@@ -352,7 +353,8 @@ struct CollectedOutcomes {
 }
 
 impl Gathering {
-    /// Creates a collector for `messages` messages split into `parts` parts.
+    /// Creates a collector for the outcomes of a send request that has `messages` messages and was split into `parts`
+    /// parts.
     pub fn new(messages: usize, parts: usize, done: Done) -> Gathering {
         // Callers never see this placeholder error. Each message belongs to exactly one part of the request, and that
         // part's result overwrites the placeholder.

@@ -42,7 +42,7 @@ const RETAINED_BUFFER_BYTES_MAX: usize = 256 << 10;
 /// Connection options.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// TLS; `None`: plain TCP.
+    /// The TLS settings, or `None` to connect over plain TCP.
     pub tls: Option<Tls>,
     /// Timeout for establishing a connection.
     pub connect_timeout: Duration,
@@ -176,7 +176,8 @@ impl Connection {
         self.begin(operation, body).await?.wait().await
     }
 
-    /// Like `call`, for any operation, with bodies that convert from and to JSON.
+    /// Like `call`, but for an operation chosen at run time. The request and response bodies can be converted from and
+    /// to JSON.
     pub async fn call_any(&self, operation: Operation, request: &Body) -> Result<Written, Error> {
         let answer = self.begin::<()>(operation, request.as_message()).await?.wait_for_raw_body().await?;
         Ok(Written::answer(operation, answer))

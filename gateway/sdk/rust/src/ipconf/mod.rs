@@ -40,7 +40,7 @@ pub struct ListedGateway {
     pub healthy: bool,
 }
 
-/// Whether `server` names HTTP ports to ask for gateways, rather than a client port.
+/// Whether `server` gives the URLs of HTTP endpoints that list gateways, rather than the address of a client port.
 pub fn is_url(server: &str) -> bool {
     server.starts_with("http://") || server.starts_with("https://")
 }

@@ -118,7 +118,7 @@ impl Connection {
         self.import_accounts(users.iter().map(import).collect()).await
     }
 
-    /// Like `import_users`, with all account fields available.
+    /// Like `import_users`, but lets the caller set every field of each account.
     pub async fn import_accounts(
         &self,
         users: Vec<proto::ImportUser>,

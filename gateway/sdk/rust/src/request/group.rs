@@ -111,7 +111,7 @@ impl TryFrom<proto::GroupInfo> for GroupInfo {
 /// A link by which users join a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupLink {
-    /// The link's id. The link itself was returned only to its creator.
+    /// The invite link's id. The usable link itself is returned only once, to its creator.
     pub id: LinkId,
     /// The user who created the link.
     pub by: UserId,

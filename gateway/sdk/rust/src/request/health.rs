@@ -14,7 +14,7 @@ pub struct NodeHealth {
     pub problems: Vec<String>,
     /// The number of segments that are quarantined as corrupt.
     pub corrupt_segments: u32,
-    /// The number of quarantined segments that an attempt has failed to repair.
+    /// The number of quarantined (corrupt) segments for which a repair attempt has failed.
     pub unrepaired_segments: u32,
     /// Whether a scrub (a check of all stored files) is running or has been requested.
     pub is_scrubbing: bool,

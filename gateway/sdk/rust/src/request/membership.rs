@@ -109,7 +109,7 @@ impl Connection {
         Ok(change.into())
     }
 
-    /// Returns a node's state, and the progress of its latest change.
+    /// Returns a node's state, and the progress of the latest cluster membership change that concerns it.
     pub async fn node_change(&self, node: NodeId) -> Result<NodeChange, Error> {
         let body = proto::GetNodeChange { node: node.0 };
         self.call::<proto::NodeChange>(Operation::GetNodeChange, &body).await.map(NodeChange::from)

@@ -36,7 +36,8 @@ impl StallDetector {
         self.record_refusal(Some(refusal), now);
     }
 
-    /// Resets the stall detector when the connection closes. A disconnection has its own report and timeout.
+    /// Resets the stall detector when the connection closes. A disconnection is not a stall: it is reported and timed
+    /// out separately.
     pub(super) fn reset(&mut self) {
         *self = StallDetector::default();
     }

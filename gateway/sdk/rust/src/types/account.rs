@@ -25,7 +25,8 @@ pub struct Tokens {
     pub user: User,
     /// The token to send in `hello`.
     pub access_token: String,
-    /// Single-use token for obtaining the next pair. Empty if the pair cannot be refreshed.
+    /// Single-use token for obtaining the next pair of access and refresh tokens. Empty if the tokens cannot be
+    /// refreshed.
     pub refresh_token: String,
     /// When the access token expires.
     pub access_expires: TimeMs,

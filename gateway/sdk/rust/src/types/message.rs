@@ -20,7 +20,7 @@ pub struct Outgoing {
     pub kind: RecordKind,
     /// The message body.
     pub content: Bytes,
-    /// Mentions, quote and preview.
+    /// The message's optional metadata: mentions, quoted message and preview text.
     pub extras: Extras,
 }
 

@@ -39,7 +39,7 @@ pub struct Record {
     pub recalled: Option<Recalled>,
     /// Set for a record that changes a group.
     pub group: Option<GroupEdited>,
-    /// Mentions, quote and preview.
+    /// The message's optional metadata: mentions, quoted message and preview text.
     pub extras: Extras,
     /// Set for a record that changes an earlier message.
     pub change: Option<MessageChange>,

@@ -115,7 +115,8 @@ fn matches_request(request: &proto::CloseDevices, device: &Device) -> bool {
 
 /// Enforces the device limits, per class and in total, after a device connects. The newest devices are kept.
 pub(crate) async fn enforce_device_limits(core: Arc<LocalCore>, user: UserId) {
-    // Wait first, because other devices' registrations may still be in flight.
+    // Wait before enforcing the limit on a user's connected devices, because other devices' registrations may still be
+    // in flight.
     tokio::time::sleep(DEVICE_LIMIT_DELAY).await;
     let newest_first = cluster_devices(&core, user).await.into_iter().rev();
     let devices: Vec<Device> = newest_first.map(|device| convert::device_of(device, GatewayId(0))).collect();

@@ -12,7 +12,7 @@ use logstore::id::{NodeId, UserId};
 use super::{USERS_PER_REQUEST, may_have_clients, merged_presence, notify_local_watchers};
 use crate::backend::local::LocalCore;
 
-/// Interval between checks for nodes that appeared or disappeared, and for expired watches.
+/// Interval between checks for nodes that appeared or disappeared, and for expired presence subscriptions (watches).
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of check intervals between rechecks of all watched users' presence. The recheck runs even if the set of nodes
 /// is unchanged, because updates between nodes can be lost.

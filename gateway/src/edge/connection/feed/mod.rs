@@ -395,8 +395,8 @@ impl Feed {
             self.positions.mark_pushed(span.conversation, span.seq);
             return RecordDeliveryDecision::Give;
         }
-        // The sender learns of this record from the response to its send request, so the record is not pushed to it as
-        // well.
+        // The sender learns of this record from the response to its send request, so do not also push the record to the
+        // sender.
         self.positions.mark_own_record_skipped(span.conversation, span.seq);
         self.own.track_own_record(slot, index);
         RecordDeliveryDecision::Skip

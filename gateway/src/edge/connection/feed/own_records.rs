@@ -121,8 +121,9 @@ impl UnackedShardRecords {
         LogIndex(self.first.index.0.saturating_sub(1))
     }
 
-    /// Stops holding back the sync cursor for records that wait only for sends before `oldest`, the first unanswered
-    /// send. Returns whether it released any record, and whether any record still waits.
+    /// A record of the client's own holds back its sync cursor until the send requests that it waits for are answered.
+    /// Releases the records that wait only for sends before `oldest`, the first unanswered send. Returns whether it
+    /// released any record, and whether any record still waits.
     fn release_records_of_answered_sends(&mut self, oldest: Option<SendNumber>) -> (bool, bool) {
         let is_free = |until: &AwaitedRecord| oldest.is_none_or(|oldest| until.newest < oldest);
         if !is_free(&self.first) {

@@ -31,8 +31,8 @@ impl ConversationPositions {
         self.table.get(&conversation).copied()
     }
 
-    /// Whether the table was ever emptied. If so, the client may already have been sent records of a conversation that
-    /// is not in the table.
+    /// Whether the table of per-conversation delivery positions was ever emptied. If so, a conversation's absence from
+    /// the table does not prove that the client has been sent none of its records.
     pub(super) fn was_ever_cleared(&self) -> bool {
         self.has_forgotten
     }

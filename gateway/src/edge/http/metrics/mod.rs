@@ -40,7 +40,7 @@ fn build() -> PrometheusHandle {
     handle
 }
 
-/// Registers series at startup, so that alerts can be defined on them before their first event.
+/// Registers metric series at startup, so that alerts can be defined on them before any event has been counted.
 fn register_initial_series() {
     metrics::counter!("skein_messages_stored_total").increment(0);
     metrics::counter!("skein_sealed_raw_bytes_total").increment(0);

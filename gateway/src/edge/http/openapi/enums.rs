@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 use crate::wire::scope::Scope;
 use crate::wire::service_scope::ServiceScope;
 
-/// A set of values that some fields are restricted to.
+/// A named enum in the OpenAPI document: the set of values that certain fields may have.
 pub(super) struct NamedEnum {
     /// The name of the enum's schema.
     pub(super) name: &'static str,
@@ -20,7 +20,7 @@ pub(super) struct NamedEnum {
 }
 
 enum Values {
-    /// Consecutive numbers: the first number, and the name of each.
+    /// An enum whose values are consecutive numbers. The fields are the first number and the values' names, in order.
     From(u32, &'static [&'static str]),
     /// Numbers with their names.
     Numbers(&'static [(u32, &'static str)]),

@@ -88,7 +88,8 @@ async fn take_membership_change_step(group: &Group, meta: &Shard) -> Result<bool
         Move::SetVoters(_) | Move::Wait => return Ok(false),
         Move::Report => {
             group.recommit_current_membership(&view).await?;
-            // Losing the report is harmless: the shard stays listed as pending, so its leader reports again.
+            // Ignore a failure to report that this shard has reached its planned membership. The shard then stays
+            // listed as pending, so its leader reports again.
             let report = MapStep::Reached { shard: group.shard(), plan: map.plan.number };
             let _ = meta.execute(Command::Map(Box::new(report))).await;
             return Ok(false);

@@ -42,7 +42,8 @@ pub(super) use task::spawn_task;
 /// The state of one replica's repairs, shared by its readers and its repair task.
 #[derive(Default)]
 pub(crate) struct ReplicaRepairState {
-    /// Set when the repair task starts. Read-only recovery mode and offline tools have no such task.
+    /// The connections to the peers that repairs use, set when the repair task starts. Never set in read-only recovery
+    /// mode or in offline tools, which have no such task.
     peers: OnceLock<MaintenancePeers>,
     /// The quarantined segments that the last attempt could not repair, by path.
     failed: Mutex<BTreeMap<String, FailedRepair>>,
@@ -57,7 +58,8 @@ struct FailedRepair {
     cause: RepairError,
 }
 
-/// Why a segment could not be repaired. The variants are ordered from the least to the most promising.
+/// Why a segment could not be repaired. The variants are ordered by how likely a later repair is to succeed, least
+/// likely first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 enum RepairError {
     #[error("no other node has an intact copy; restore the file from a backup")]

@@ -33,7 +33,7 @@ enum CompactionStepResult {
     Merged,
     /// Do nothing: either no segment merge is due, or the one that is due cannot run now.
     Rest,
-    /// No more merges can run until the node restarts.
+    /// This shard can run no more segment merges until the node restarts.
     Over,
 }
 
@@ -69,7 +69,7 @@ pub(crate) async fn run(shard: Arc<Shard>, options: SealingOptions) {
     }
 }
 
-/// The next merge that is due.
+/// Returns the next range of segments that is due to be merged, if any.
 fn next_due_merge(shard: &Shard) -> Option<MergedSpan> {
     shard.read(|state, records| merge::next_runnable_merge(state.layout(), records.sealed().manifest()))
 }

@@ -112,7 +112,8 @@ pub(crate) async fn compact_plans(shard: &Shard) -> Result<Vec<CompactPlan>> {
     }))
 }
 
-/// A range of seals (numbered flushes of the journal) whose segments are to be merged into one.
+/// A range of consecutive segments to be merged into one, given by their seal numbers. A seal is a numbered flush of
+/// journal entries to a segment file.
 struct SealRange {
     first: SegmentOrdinal,
     last: SegmentOrdinal,

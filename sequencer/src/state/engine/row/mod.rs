@@ -24,7 +24,7 @@ pub enum Row {
     Member(MemberRow),
     /// The value of `Key::User`.
     User(UserRow),
-    /// The value of `Key::Name`.
+    /// The row stored under `Key::Name`, which maps an account name to its user.
     Name(NameRow),
     /// The value of `Key::Relation`.
     Relation(RelationRow),

@@ -10,7 +10,7 @@ pub(super) const CONFIGURATION: &str = "configuration";
 pub(super) const FILES: &str = "files";
 const CERTIFICATES: &str = "certificates";
 
-/// Reports the warnings about a configuration that has loaded.
+/// Reports the warnings about a configuration that was loaded successfully.
 pub(super) fn check_configuration(config: &Config) -> Vec<Finding> {
     let mut warnings = config.value_warnings.clone();
     warnings.extend(environment().1);

@@ -14,7 +14,7 @@ use super::text::{make_printable, measure};
 
 /// Maximum length of the text. The server's default limit for a message is lower.
 pub const TEXT_BYTES_MAX: usize = 64 << 10;
-/// Number of submitted texts that Up can recall.
+/// How many previously submitted texts the editor keeps for recall with the Up key.
 const HISTORY_ENTRIES_MAX: usize = 200;
 
 /// Text that is being typed.

@@ -22,7 +22,7 @@ pub struct Args {
 struct RecallRow {
     conversation: String,
     seq_id: u64,
-    /// The seq_id of the recall record, or 0 if the content was already removed.
+    /// The seq_id of the record that recalls (retracts) the message, or 0 if the message's content was already removed.
     recall_seq_id: u64,
 }
 

@@ -19,7 +19,8 @@ pub enum ConnectionState {
     /// Not connected.
     #[default]
     Away,
-    /// Connecting or catching up. Holds the time, in nanoseconds, at which the connect was scheduled.
+    /// The member is connecting or catching up. The value is the time, in nanoseconds, at which it was scheduled to
+    /// connect.
     Coming(u64),
     /// Connected and caught up.
     Here,

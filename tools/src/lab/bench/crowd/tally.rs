@@ -21,7 +21,7 @@ pub struct DeliveryTracker {
 }
 
 impl DeliveryTracker {
-    /// Creates a tracker for `members` members.
+    /// Creates a tracker of message deliveries to a group of `members` members.
     pub fn new(members: usize) -> DeliveryTracker {
         DeliveryTracker { members, progress: Vec::new(), through: 0 }
     }

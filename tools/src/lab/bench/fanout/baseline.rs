@@ -54,7 +54,7 @@ pub fn measure(group: &Group, rate: Option<f64>, seconds: f64, processes: usize)
     crowd.finish(number.into())
 }
 
-/// Accepts `members` connections and answers each hello.
+/// Accepts `members` connections and answers each one's `hello` request.
 fn accept(listener: &TcpListener, members: usize) -> anyhow::Result<Vec<TcpStream>> {
     let mut greeting = BytesMut::new();
     let (hello, caught_up) = (Operation::Hello.number(), Operation::CaughtUp.number());

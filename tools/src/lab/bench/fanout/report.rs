@@ -61,7 +61,7 @@ pub struct Report {
     pub over_floor: f64,
     /// Time that each member took from connecting until they were caught up.
     pub attach_ms: Percentiles,
-    /// Results of the concurrent 1:1 load.
+    /// Results of the 1:1 message load that ran at the same time as the group benchmark.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub beside: Option<SideLoadReport>,
     /// Results for stalled members.

@@ -80,7 +80,7 @@ impl Round {
         Verdict::of(&self.received.findings, self.senders.counts())
     }
 
-    /// Returns the number of faults that the checkers found.
+    /// Returns the number of message delivery errors that were detected in this round of the benchmark.
     pub fn faults(&self) -> u64 {
         self.verdict().faults() + self.beside.as_ref().map_or(0, |beside| beside.faults)
     }

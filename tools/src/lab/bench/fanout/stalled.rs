@@ -42,7 +42,7 @@ pub struct Stalled {
 /// The results of the benchmark phase in which some members stop reading from their connections.
 #[derive(Clone, Debug, Serialize)]
 pub struct StalledReport {
-    /// Number of stalled members.
+    /// Number of group members that stop reading from their connections during the benchmark.
     members: usize,
     /// The server's resident bytes before and after the stalled members stopped reading. `None` if the server's process
     /// id is unknown.

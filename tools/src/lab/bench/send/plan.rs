@@ -40,7 +40,7 @@ pub struct ReceiverPlan {
     pub receivers: Vec<Account>,
     /// All conversations.
     pub pairs: Vec<Pair>,
-    /// Texts are drawn from this file.
+    /// The file from which the benchmark takes its message texts.
     pub texts: Option<PathBuf>,
     /// Milliseconds between receipts; 0 sends none.
     pub receipts_ms: u64,

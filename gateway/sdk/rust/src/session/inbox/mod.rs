@@ -28,9 +28,11 @@ mod conversation;
 
 use conversation::{ConversationState, Gap};
 
-/// Maximum number of seq_ids that one history read covers when filling a gap. Far below the range that servers reject.
+/// Maximum number of seq_ids that one history read covers when it fetches missing records. This is far below the size
+/// at which servers reject a range.
 const GAP_READ_RECORDS_MAX: u64 = 10_000;
-/// How long to wait for in-flight records before filling a gap with a history read.
+/// When received seq_ids have a gap, how long to wait for the missing records to arrive before reading them from the
+/// conversation's history.
 pub const GAP_GRACE_MS: u64 = 100;
 /// Retry delay when the server is lagging and does not have the records yet.
 pub const BEHIND_RETRY_MS: u64 = 200;

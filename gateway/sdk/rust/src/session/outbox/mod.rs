@@ -39,7 +39,7 @@ impl Default for BatchLimits {
 /// Messages to send in one request.
 #[derive(Clone, Debug)]
 pub struct Batch {
-    /// Identifies the batch in [`Outbox::answered`].
+    /// The id by which the caller refers to this batch when it calls [`Outbox::answered`].
     pub id: u64,
     /// The send epoch: a number that the client raises to resume sending after a temporary refusal.
     pub epoch: u32,

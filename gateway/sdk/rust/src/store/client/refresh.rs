@@ -127,7 +127,8 @@ impl Worker {
         if !read.is_empty() {
             refusals.extend(connection.read(&read).await?);
         }
-        // Fail only on a temporary refusal. A permanently refused receipt is dropped, as if the server had accepted it.
+        // Fail only if a receipt was refused temporarily. A permanently refused receipt is dropped from the queue, as
+        // an accepted one is.
         if let Some(error) = refusals.into_iter().map(|(_, refusal)| Error::Refused(refusal)).find(is_retryable) {
             return Err(error.into());
         }

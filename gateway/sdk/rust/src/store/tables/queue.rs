@@ -22,7 +22,7 @@ const CLOCK_SKEW_MS_MAX: u64 = 30_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QueueId(i64);
 
-/// A message of the user that is not in the history yet.
+/// A message that the user has queued for sending and that is not in the conversation's history yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QueuedMessage {

@@ -57,7 +57,7 @@ impl Tables<'_> {
     }
 }
 
-/// A run of letters and digits.
+/// A sequence of consecutive letters and digits in a text, as split up for search.
 enum Run {
     /// One word in a writing system that separates words with spaces, such as Latin.
     Word(String),

@@ -151,7 +151,7 @@ impl App {
         self.is_outdated = true;
     }
 
-    /// Reads the store again if it has changed.
+    /// Reloads the screen's data from the client's local store if the store has changed.
     pub fn refresh(&mut self) -> Result<(), StoreError> {
         if !std::mem::take(&mut self.is_outdated) {
             return Ok(());

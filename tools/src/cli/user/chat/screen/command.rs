@@ -52,14 +52,14 @@ const HELP: &[(&str, &[(&str, &str)])] = &[
     ),
 ];
 
-/// The meaning of submitted text.
+/// How a line that the user submitted in the chat screen is interpreted.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Input {
     Message(String),
     Command(Command),
 }
 
-/// A command, with its argument.
+/// A command typed in the chat screen, with its argument.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Command {
     Help,

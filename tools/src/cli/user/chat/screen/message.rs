@@ -99,7 +99,7 @@ pub struct RowWriter<'a> {
 }
 
 impl<'a> RowWriter<'a> {
-    /// Creates a writer for the history of `user`.
+    /// Creates a writer that renders the chat history, as `user` sees it, into screen rows.
     pub fn new(store: &'a Store, describer: &'a mut Describer, user: UserId, width: u16) -> RowWriter<'a> {
         RowWriter {
             store,
@@ -166,7 +166,7 @@ impl<'a> RowWriter<'a> {
         Ok(())
     }
 
-    /// Returns the rows, each with the record that it belongs to.
+    /// Returns the rendered screen rows, each with the seq_id of the record that it shows.
     pub fn finish(self) -> Vec<(SeqId, Line<'static>)> {
         self.rows
     }

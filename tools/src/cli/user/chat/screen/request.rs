@@ -28,7 +28,7 @@ pub enum Request {
     OpenDirect(String),
     /// Create a group with this name.
     CreateGroup(String),
-    /// Add the users of these names to a group.
+    /// Add the users with these account names to a group.
     Invite(ConversationId, Vec<String>),
     ListMembers(ConversationId),
     Leave(ConversationId),
