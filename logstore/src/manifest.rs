@@ -126,7 +126,8 @@ impl Manifest {
         next.validate()
     }
 
-    /// Like the `merged` method, but also records `asked_at`, the index of the log entry that requested the merge.
+    /// Like the `merged` method, which records a finished segment merge, but also stores `asked_at`, the index of the
+    /// log entry that requested the merge.
     pub fn merged_by(&self, info: SegmentInfo, asked_at: LogIndex) -> Result<Manifest> {
         let next = self.merged(info)?;
         Ok(Manifest { carried: self.carried.max(asked_at), ..next })

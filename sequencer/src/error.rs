@@ -100,7 +100,7 @@ pub enum Error {
         /// The address at which peers reach the other process that is running as this node.
         address: String,
     },
-    /// A cluster node's journal is empty, although the node has had replicas. It must join the cluster again.
+    /// A cluster node's journal is empty, although the node held replicas before. The node must join the cluster again.
     #[error("the journal of node {node} is empty, so its replicas are lost: the node must join its cluster again")]
     NoReplicas {
         /// This node.
@@ -249,7 +249,7 @@ pub enum Error {
     NoCausalCut {
         /// The number of attempts made.
         attempts: u32,
-        /// The reason why the last attempt failed.
+        /// The reason why the last attempt to take a consistent snapshot failed.
         why: String,
     },
     /// The shard did not answer in time.
@@ -259,7 +259,7 @@ pub enum Error {
         shard: ShardId,
         /// The operation that timed out.
         what: &'static str,
-        /// The timeout, in milliseconds.
+        /// The time limit that was exceeded, in milliseconds.
         ms: u64,
     },
 }

@@ -196,7 +196,8 @@ pub struct Applied {
     /// Whether this log entry made imported conversations visible to users. No record is delivered to tell their
     /// members.
     pub opened: bool,
-    /// Users for whom a member row was created, listed once per conversation.
+    /// Users for whom this log entry created a member row. A user is listed once for each conversation in which that
+    /// happened.
     pub placed: Vec<UserId>,
     /// The delivered and read positions of members that this entry changed.
     pub cursors: Vec<CursorMoved>,

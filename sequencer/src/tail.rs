@@ -97,7 +97,7 @@ struct RecentBatchRing {
 
 struct BufferedBatch {
     batch: Arc<TailBatch>,
-    /// The batch's size, so that eviction need not recompute it.
+    /// The batch's size in bytes, stored here so that it need not be recomputed when the batch is evicted.
     bytes: usize,
     applied_at: Instant,
 }

@@ -57,7 +57,7 @@ impl WideEncoding {
 pub(crate) struct WideReader<R> {
     input: R,
     encoding: WideEncoding,
-    /// Bytes that are not converted yet.
+    /// Input bytes that have not been converted to UTF-8 yet.
     encoded: Vec<u8>,
     decoded: String,
     /// How many bytes of `decoded` have been returned.

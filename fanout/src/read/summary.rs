@@ -51,7 +51,7 @@ pub struct ConversationSummary {
     pub last: Option<Box<Record>>,
     /// The member's settings for the conversation.
     pub marks: Marks,
-    /// Records that the member has hidden, ascending.
+    /// The seq_ids of the records that the member has hidden, in ascending order.
     pub hidden: Vec<SeqId>,
     /// Lifetime of new messages, in milliseconds. 0 means forever. For a former member, the lifetime when they left.
     pub lifetime_ms: u64,

@@ -36,8 +36,8 @@ impl VisibleRecords {
         VisibleRecords::visible_at_or_after(row, row.visible_from.max(SeqId(1)), head)
     }
 
-    /// Returns the seq_id of the newest record that a member may see, counting history that they have cleared. Returns
-    /// 0 if there is none.
+    /// Returns the seq_id of the newest record that a member may see, or could see if they had not cleared their
+    /// history. Returns 0 if there is none.
     pub fn newest_known_seq(row: &MemberRow, head: SeqId) -> SeqId {
         VisibleRecords::visible_at_or_after(row, SeqId(1), head).head()
     }
@@ -72,7 +72,7 @@ impl VisibleRecords {
         self.within(floor, SeqId(u64::MAX))
     }
 
-    /// The set without the `hidden` records, which must be in ascending order.
+    /// Returns this set of visible records without those in `hidden`, which must be in ascending order.
     pub fn without(&self, hidden: &[SeqId]) -> VisibleRecords {
         let mut spans = SmallVec::new();
         for span in &self.spans {

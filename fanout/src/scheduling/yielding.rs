@@ -45,7 +45,7 @@ pub async fn yield_now() {
     yield_thread_if_due(Instant::now, std::thread::yield_now);
 }
 
-/// The schedule of work periods and sleeps.
+/// A schedule that alternates periods of work with sleeps.
 struct DutyCycle {
     /// When the current work period started or, during a sleep, when the next one starts.
     begins: Instant,

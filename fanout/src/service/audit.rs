@@ -117,7 +117,8 @@ async fn store(shard: &Arc<Shard>, command: Command) -> &'static str {
     "dropped"
 }
 
-/// Extracts the entry from a record. `None` if the record was trimmed while it was read.
+/// Extracts the audit log entry from the record that stores it. Returns `None` if the record was trimmed while it was
+/// being read.
 fn entry_of(record: &Record) -> Option<StoredAuditEntry> {
     let entry = SignalBody::decode(&record.body)?.content;
     Some(StoredAuditEntry { number: record.head.seq.0, stored: record.head.time, entry })

@@ -176,7 +176,7 @@ impl Bots {
         self.core.limits.user_bots.min(sequencer::state::Bots::OWNED_MAX as u64)
     }
 
-    /// Turns a newly created account into a user's bot.
+    /// Turns the newly created account `bot` into a bot owned by `owner`.
     async fn assign_owner(&self, owner: UserId, bot: UserId) -> Result<(), RequestError> {
         let most = u32::try_from(self.bots_per_user_max()).unwrap_or(u32::MAX);
         self.execute_bot_command(BotStep::Own { owner, bot, most }).await?;

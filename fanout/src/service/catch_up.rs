@@ -20,8 +20,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 const CATCH_UP_TIMEOUT_WITHOUT_LEADER: Duration = Duration::from_millis(500);
 
 impl Services {
-    /// Waits briefly until this node has applied every write that was acknowledged before the call. A shard whose
-    /// leader does not answer stays stale.
+    /// Waits briefly until this node has applied every write that was acknowledged before the call. If a shard's leader
+    /// does not answer, this node's replica of that shard may remain stale.
     pub async fn catch_up(&self) {
         catch_up(self.removals.core().sequencer.shards().iter().collect()).await;
     }

@@ -218,7 +218,7 @@ fn changed_conversations_newest_first<'a>(
     newest.into_iter().map(|(_, id, member)| (id, member)).collect()
 }
 
-/// Returns the conversation if it has a change after the cursor that the member is allowed to know about.
+/// Returns the conversation if it has changed since the device's sync cursor in a way that is visible to the member.
 pub(super) fn conversation_if_changed<'a>(
     state: &StateView<'a>,
     id: ConversationId,

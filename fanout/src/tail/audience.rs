@@ -188,8 +188,8 @@ impl ShardSubscribers {
         self.remove_subscriber(group, user);
     }
 
-    /// Calls `hear` for every connection that receives the record at `seq`. For a large group, it returns the
-    /// connections as per-gateway lists instead.
+    /// Calls the callback `hear` for every connection that receives the record at `seq`. For a large group, it does not
+    /// call `hear`, and returns the connections in one list per gateway.
     #[must_use]
     pub fn for_each_recipient(
         &mut self,
@@ -232,8 +232,8 @@ impl ShardSubscribers {
         self.groups.get(group).map_or(&[][..], GroupSubscribers::as_slice)
     }
 
-    /// Calls the callback `hear` for each connection of certain users: those who joined the conversation later than
-    /// seq_id `after`, and who are recipients of the record with seq_id `upto`.
+    /// Calls the callback `hear` for each connection of the users who joined the conversation after seq_id `after` and
+    /// who receive the record with seq_id `upto`.
     pub fn for_each_later_joiner(
         &self,
         conversation: ConversationId,

@@ -35,7 +35,7 @@ impl ShardMask {
         ShardMask(1 << (u32::from(shard.0) % u64::BITS))
     }
 
-    /// Whether this shard's bit is set in the mask.
+    /// Whether the bit for `shard` is set in this mask.
     pub fn has(self, shard: ShardId) -> bool {
         self.0 & ShardMask::of(shard).0 != 0
     }

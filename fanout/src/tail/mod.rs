@@ -104,7 +104,7 @@ pub struct Delivery {
     pub shard: ShardId,
     /// The applied log entry and its records.
     pub batch: Arc<TailBatch>,
-    /// The records to deliver, each with its recipients (a range of `connections`).
+    /// The records to deliver. Each identifies its recipients by an index range in the `connections` field.
     pub targets: Vec<Target>,
     /// The recipient lists of all `targets` and `receipts`, one after another. Each of those refers to its list by an
     /// index range.

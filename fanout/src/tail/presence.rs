@@ -53,7 +53,8 @@ struct PresenceState {
     gone: HashMap<UserId, TimeMs>,
     watches: Watches,
     changed: HashSet<UserId>,
-    /// The time from which this table's last-seen times are complete. Earlier disconnects may be unknown.
+    /// This table knows the last-seen time of every user who disconnected after this time. Earlier disconnects may be
+    /// unknown.
     since: TimeMs,
 }
 

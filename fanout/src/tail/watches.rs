@@ -52,7 +52,7 @@ impl Watches {
         has_room
     }
 
-    /// Returns those of `users` who are being watched.
+    /// Returns those of `users` whose presence someone is watching.
     pub fn among(&self, users: &[UserId]) -> Vec<UserId> {
         users.iter().copied().filter(|user| self.of.contains_key(user)).collect()
     }

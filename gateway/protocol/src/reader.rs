@@ -17,7 +17,7 @@ pub enum Field {
     Bytes {
         /// The field number.
         number: u32,
-        /// The offset of the value's first byte.
+        /// The offset of the field value's first byte in the encoded message.
         start: usize,
         /// The offset just past the value's last byte.
         end: usize,

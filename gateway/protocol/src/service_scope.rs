@@ -17,7 +17,7 @@ pub enum ServiceScope {
     ActAs = 1,
     /// Create, list and search users.
     Users = 2,
-    /// Mint users' access tokens.
+    /// Issue access tokens for users.
     Tokens = 4,
     /// Manage any group.
     Groups = 8,

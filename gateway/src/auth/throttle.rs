@@ -41,8 +41,8 @@ impl Throttle {
         checked
     }
 
-    /// Starts a token check on another node once a permit is free. Releases the permit on the response or after
-    /// [`REMOTE_CHECK_PERMIT_TIMEOUT`].
+    /// Waits for a permit, then asks another node to verify a token. Releases the permit when the response arrives or
+    /// after [`REMOTE_CHECK_PERMIT_TIMEOUT`].
     pub(crate) async fn throttle_remote_token_check<F: Future>(&self, check: impl FnOnce() -> F) -> F::Output {
         let turn = self.0.acquire().await;
         let mut check = pin!(check());

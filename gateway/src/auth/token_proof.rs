@@ -31,7 +31,8 @@ pub(crate) const TOKEN_PROOF_BYTES: usize = CLAIMS_BYTES + size_of::<u128>();
 
 /// The bit in the role byte that marks a bot.
 const BOT_ROLE_BIT: u8 = 128;
-/// The bit in the role byte that marks a backend. The bits below it hold the scopes of the service key.
+/// The bit in a token proof's role byte that marks the caller as a backend (a holder of a service key). The lower bits
+/// hold that key's scopes.
 const SERVICE_ROLE_BIT: u8 = 64;
 
 /// HMAC keys that issue and verify token proofs, one per token signing key.

@@ -33,7 +33,7 @@ pub enum SubscribeError {
     /// The client's sync cursor is ahead of the shard's log, even though a linearizable read brought the replica up to
     /// date. A core node of an older version returns this error whenever its replica lags.
     Behind,
-    /// Any other failure. The subscription must be retried.
+    /// Any failure to subscribe that has no variant of its own. The subscription must be retried.
     Refused(RequestError),
 }
 

@@ -13,7 +13,8 @@ pub struct Missed {
     pub as_of: LogIndex,
     /// The conversations that changed after the connection's sync cursor.
     pub rows: Vec<Row>,
-    /// Missed records, ascending within each conversation, in the order of `rows`.
+    /// The records that the connection missed. They are grouped by conversation in the order of `rows`, and each
+    /// conversation's records are in ascending order.
     pub records: Vec<Record>,
 }
 

@@ -1,4 +1,5 @@
-//! Serialization of an optional address. `None` is the empty string, because every key must have a value.
+//! Serialization of an optional socket address in the configuration. `None` is written as the empty string, because
+//! every configuration key must have a value.
 
 use std::net::SocketAddr;
 

@@ -17,7 +17,7 @@ pub(super) struct BucketUrl {
 }
 
 impl BucketUrl {
-    /// Combines `media.s3.endpoint` and `media.s3.bucket`.
+    /// Builds the S3 bucket's URL from the settings `media.s3.endpoint` and `media.s3.bucket`.
     pub(super) fn new(endpoint: &str, bucket: &str) -> Result<BucketUrl, String> {
         let url = Url::parse(&endpoint.replace(BUCKET_PLACEHOLDER, bucket));
         let url = url.map_err(|error| format!("media.s3.endpoint is not a URL: {error}"))?;

@@ -314,7 +314,7 @@ fn write_joining_file(dir: &Path, key: u128, cluster: Option<HistoryId>) -> Resu
     Ok(write_synced(&path, text.as_bytes()).map_err(io("write", &path))?)
 }
 
-/// Whether the directory belongs to the first node of a cluster whose shards have never opened.
+/// Whether the data directory belongs to the first node of a new cluster, and that node has not opened its shards yet.
 pub(super) fn is_founding(dir: &Path) -> bool {
     dir.join(FOUNDING_FILE).exists()
 }

@@ -131,7 +131,7 @@ fn is_listening(address: &str) -> bool {
     resolved.any(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok())
 }
 
-/// Refuses a data directory whose recovery was interrupted.
+/// Fails if the data directory's recovery from a lost majority of nodes was interrupted.
 pub(super) fn require_no_unfinished_recovery(dir: &Path) -> Result<(), StartError> {
     if !dir.join(RECOVERY_FILE).exists() {
         return Ok(());

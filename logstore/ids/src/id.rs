@@ -43,8 +43,8 @@ number! {
 pub struct ReplicaId(pub u64);
 
 impl ReplicaId {
-    /// The id of the replica on `node` that has this generation number, which distinguishes it from the node's earlier
-    /// replicas. The node id must fit in 32 bits.
+    /// Creates the id of a replica on `node`. `generation` distinguishes the replica from earlier replicas on the same
+    /// node. The node id must fit in 32 bits.
     pub const fn new(node: NodeId, generation: u32) -> ReplicaId {
         debug_assert!(node.0 <= u32::MAX as u64);
         ReplicaId((generation as u64) << 32 | node.0)

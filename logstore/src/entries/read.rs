@@ -92,7 +92,7 @@ impl<R: Read> EntriesReader<R> {
         if !possible {
             return Err(self.bad("a block has invalid lengths"));
         }
-        // Allocate for the bytes actually present, not for the declared length.
+        // Size the buffer by the bytes actually read, not by the length that the file declares.
         let mut stored = Vec::new();
         self.input.by_ref().take(stored_len as u64).read_to_end(&mut stored)?;
         if stored.len() < stored_len || crc != block_crc(self.header_crc, self.offset, [&head[4..], &stored]) {

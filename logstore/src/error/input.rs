@@ -16,7 +16,7 @@ pub enum InputError {
         /// The number of the last segment in the range. Segments are numbered in the order in which they were written
         /// from the journal.
         last: SegmentOrdinal,
-        /// The range starts after this entry.
+        /// The log index just before the first entry of the range.
         after: LogIndex,
         /// The log index of the last entry of the range.
         upto: LogIndex,
@@ -81,7 +81,7 @@ pub enum InputError {
         /// The maximum allowed size in bytes.
         limit: u64,
     },
-    /// A key that does not sort strictly after the previous one.
+    /// A key is out of order: it does not sort strictly after the previous key.
     #[error("state row {key}: does not sort after the previous row, but rows must be added in ascending key order")]
     UnsortedKey {
         /// The key, as hex.

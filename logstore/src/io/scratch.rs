@@ -14,7 +14,7 @@ use super::{DataFile, Disk};
 
 const PAGE_BYTES: usize = 4096;
 
-/// An in-memory overlay on another disk.
+/// A disk that reads from an underlying disk but keeps all changes in memory.
 pub(super) struct ScratchDisk {
     below: Arc<dyn Disk>,
     names: Mutex<OverlayFileTable>,

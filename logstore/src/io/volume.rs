@@ -57,7 +57,7 @@ pub fn is_projected(dir: &Path) -> bool {
     dir.join(KUBERNETES_DATA_LINK).is_symlink()
 }
 
-/// Whether `dir` is the root of a volume that nothing has been stored on.
+/// Whether `dir` is a mount point that contains no data yet.
 pub fn is_unused(dir: &Path) -> bool {
     is_mount_point(dir) && contents(dir).is_ok_and(|names| names.is_empty())
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::{DataFile, Disk};
 
-/// The purpose of written bytes.
+/// The categories into which bytes written to disk are divided, by what they were written for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Part {
     /// Journal blocks: the appended data, with headers and padding.

@@ -60,7 +60,7 @@ impl BlockHeader {
         (head.salt == salt && head.position == position && u64::from(head.len) <= room).then_some(head)
     }
 
-    /// Decodes a header without checking which file and position it belongs to.
+    /// Decodes a block header without checking that it belongs to a particular journal file and position.
     pub fn decode_any(bytes: &[u8]) -> Option<BlockHeader> {
         let head: &[u8; BLOCK_HEADER_BYTES] = bytes.first_chunk()?;
         if head[..4] != MAGIC || crc32fast::hash(&head[8..]) != u32_at(head, 4) {
@@ -171,7 +171,7 @@ impl BlockBuilder {
         self.bytes.capacity()
     }
 
-    /// Bytes of header and frames so far.
+    /// The current size of the block in bytes: its header plus the frames added so far.
     pub fn len(&self) -> usize {
         self.bytes.len()
     }

@@ -43,7 +43,8 @@ pub(crate) enum FrameKind {
     Truncate,
     /// Removes the entries up to and including the log id in the frame header.
     Purge,
-    /// Used in a checkpoint to identify the first entry of a log from which nothing was ever purged.
+    /// A frame used in checkpoints. It identifies the first entry of a shard's log, if nothing was ever purged from
+    /// that log.
     First,
 }
 

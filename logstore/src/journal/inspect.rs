@@ -233,7 +233,7 @@ impl<'a> JournalBlock<'a> {
         }
     }
 
-    /// The number of frames according to its header.
+    /// The number of frames in the block, according to the block's header.
     pub fn frame_count(&self) -> u32 {
         self.head.frames
     }

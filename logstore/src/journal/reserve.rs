@@ -42,7 +42,7 @@ pub(crate) struct Files {
     /// Journal files whose only remaining needed entries are unreadable. They are renamed and kept, so that they can be
     /// repaired.
     pub aside: Vec<RetiredFile>,
-    /// The number of the next file to be prepared.
+    /// The file number to give to the next journal file that is prepared for writing.
     pub next_number: u32,
     /// The error of the last attempt to prepare a file. Cleared when an attempt succeeds.
     pub failure: Option<String>,
@@ -316,7 +316,8 @@ impl PrepareFilesJob {
         let step =
             if state.running().is_ok() { state.files.next_step(self.shared.options.reserve_files) } else { None };
         if step.is_none() {
-            // Clear the flag under the same lock that found no work left, so that any later request starts another job.
+            // Clear the flag without releasing the lock under which no work was found. Then any later request for work
+            // sees the cleared flag and starts another job.
             state.files.preparing = false;
             self.ended = true;
             self.shared.files_changed.notify_all();
@@ -443,7 +444,7 @@ fn write_zeros(shared: &Shared, file: &dyn DataFile, path: &str, go_on: impl Fn(
     Ok(())
 }
 
-/// Writes the header, syncs, and renames the file to its final name.
+/// Finishes preparing a journal file: writes its header, syncs it, and renames it to its final name.
 fn finalize_file(shared: &Shared, number: u32, file: Arc<dyn DataFile>, remains: u32) -> Result<ReadyFile> {
     let (from, to) = (file::in_preparation_file_path(number), file::path(number));
     let salt = file::salt(shared.options.salt_seed, number);

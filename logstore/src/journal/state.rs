@@ -72,7 +72,7 @@ pub(crate) struct ShardState {
     pub index: EntryIndex,
     /// The indexes of the membership entries in the log.
     pub memberships: BTreeSet<LogIndex>,
-    /// Unreadable entries and their positions.
+    /// The journal entries that could not be read: each one's log index and its position in the journal.
     pub lost: BTreeMap<LogIndex, Position>,
     /// The number of truncations of the shard's log since startup.
     pub round: u32,

@@ -55,8 +55,8 @@ impl TailCache {
         }
     }
 
-    /// Removes from the eviction queue the appends whose entries were purged or truncated, leaving at most one append
-    /// per cached entry.
+    /// Removes from the cache's eviction queue the items whose journal entries were purged or truncated. Each item
+    /// stands for one append, and at most one item per cached entry remains.
     fn remove_stale_appends(&mut self) {
         let (shards, mut covered) = (&self.shards, HashMap::<ShardId, LogIndex>::new());
         self.order.retain(|append| {

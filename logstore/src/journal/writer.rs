@@ -92,7 +92,7 @@ enum Step {
     Commit,
     WriteProof,
     SyncProof,
-    /// No operation has arrived for a while.
+    /// The journal writer has received no operation for a while.
     Idle,
     NextFile,
     /// Wait until there is work to do, or until the timeout elapses if one is given.

@@ -36,7 +36,8 @@ impl DropRules {
         self.trims.is_empty() && self.recalls.is_empty() && self.erasures.is_empty() && self.lifetimes.is_empty()
     }
 
-    /// Applies the drop rules to a record or trimmed range, and returns what remains of it.
+    /// Applies the rules for dropping trimmed, recalled, erased and expired data to a record or trimmed range, and
+    /// returns what remains of it.
     pub fn apply(&self, item: Item) -> Item {
         let Item::Record(mut record) = item else { return item };
         if self.trims.get(&record.conversation).is_some_and(|before| record.seq < *before) {

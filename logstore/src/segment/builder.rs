@@ -48,7 +48,7 @@ pub struct NewSegment<'a> {
     pub pace: &'a mut Pace<'a>,
 }
 
-/// Builds a segment from content supplied in order.
+/// Builds a segment file from records and state rows, which the caller must supply in sorted order.
 pub struct SegmentBuilder<'a> {
     disk: &'a Arc<dyn Disk>,
     span: Span,

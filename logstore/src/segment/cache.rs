@@ -48,7 +48,7 @@ pub struct BlockCache {
 pub struct CacheStats {
     /// Block cache hits.
     pub hits: u64,
-    /// Blocks read from files for lookups.
+    /// The number of blocks that lookups read from segment files because they were not in the cache.
     pub reads: u64,
     /// The compressed size of the blocks read for lookups.
     pub read_bytes: u64,

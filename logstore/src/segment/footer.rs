@@ -39,7 +39,7 @@ pub struct Counts {
     pub records: u64,
     /// The number of records whose body was removed.
     pub removed: u64,
-    /// Records that were trimmed entirely.
+    /// The number of records that were trimmed, so that neither their header nor their body remains.
     pub trimmed: u64,
     /// The number of conversations that have a record or a range of trimmed records in this segment.
     pub conversations: u64,

@@ -145,7 +145,8 @@ impl BlockIndex {
         Ok(begins + self.count_matching_entries_after(begins, is_before)?)
     }
 
-    /// Whether the block may hold the message id with this hash, according to the block's filter.
+    /// Whether the block may contain a message id with this hash, according to the block's filter. False positives are
+    /// possible.
     pub(super) fn may_hold(&self, block: u32, hash: u64) -> Result<bool> {
         let Some(entry) = self.get(block)? else { return Ok(true) };
         let next = self.get(block + 1)?.map(|next| next.filter_line);

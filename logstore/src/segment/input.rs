@@ -9,7 +9,7 @@ use super::record::{BODY_BYTES_MAX, Item};
 pub use crate::error::InputError;
 use crate::id::{ConversationId, Ordinal, SeqId};
 
-/// Validates the order of items as they arrive.
+/// Checks that the records and trimmed ranges added to a segment arrive in the required order.
 pub(super) struct ItemOrderValidator {
     span: Span,
     last: Option<PreviousInputItem>,
@@ -33,7 +33,7 @@ impl ItemOrderValidator {
         Ok(ItemOrderValidator { span, last: None })
     }
 
-    /// Validates the next item.
+    /// Checks that the next record or trimmed range is valid input for the segment.
     pub(super) fn check(&mut self, item: &Item) -> Result<(), InputError> {
         let conversation = item.conversation();
         match &self.last {

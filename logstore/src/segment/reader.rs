@@ -338,7 +338,7 @@ impl Drop for Segment {
     }
 }
 
-/// Checks that blocks are contiguous.
+/// Checks that each block of a segment starts where the previous block ends.
 struct ContiguityCheck {
     end: u64,
     section_end: u64,

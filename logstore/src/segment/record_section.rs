@@ -67,7 +67,7 @@ impl RecordSection {
         })
     }
 
-    /// Whether an item starts a new conversation.
+    /// Whether `item` belongs to a different conversation than the previous item, and so starts a new one.
     pub(super) fn begins_conversation(&self, item: &Item) -> bool {
         self.row.is_none_or(|row| row.conversation != item.conversation())
     }

@@ -112,7 +112,7 @@ impl Table {
     }
 }
 
-/// The number of restart points with a key at or below `key`.
+/// Counts the restart points (the indexed rows at which decoding can begin) whose key is at or below `key`.
 fn count_restarts_up_to(restarts: &[u8], key: &Key) -> usize {
     restarts.as_chunks::<RESTART_BYTES>().0.partition_point(|restart| restart[..KEY_BYTES] <= key[..])
 }

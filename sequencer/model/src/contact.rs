@@ -71,7 +71,7 @@ pub enum FriendStep {
     Reject,
     /// Withdraws the user's own request.
     Withdraw,
-    /// Ends the friendship for both users.
+    /// Ends the friendship on both users' sides.
     End,
 }
 

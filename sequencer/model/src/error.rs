@@ -123,7 +123,8 @@ codes! {
     ScopeMissing = 350, "scope_missing";
     /// The pre-send hook rejected the message. The error text is the hook's reason.
     Declined = 355, "declined";
-    /// The pre-send hook did not respond in time, and unchecked messages are not accepted.
+    /// The pre-send hook did not respond in time, and the server is configured to refuse messages that the hook has not
+    /// checked.
     Unchecked = 356, "unchecked";
     // 4xx: temporary conditions.
     /// A queue is full: try again after `retry_after_ms`.

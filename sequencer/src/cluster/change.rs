@@ -152,7 +152,8 @@ fn is_same_removal_request(requested: Removal, running: Removal) -> bool {
     requested.node == running.node && (requested.successor == running.successor || has_got_successor)
 }
 
-/// Whether the operator has named an heir or given the files up, and that differs from what is `recorded`.
+/// Whether the operator has made a new choice for a removed node's media files: `requested` either names a node to take
+/// them over or abandons them, and it differs from `recorded`.
 fn is_new_choice(requested: MediaDisposition, recorded: MediaDisposition) -> bool {
     matches!(requested, MediaDisposition::Heir(_) | MediaDisposition::GivenUp) && requested != recorded
 }

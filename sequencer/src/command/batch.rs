@@ -245,7 +245,7 @@ impl<'a> ValidatedBatch<'a> {
 pub(crate) enum CommandView<'a> {
     /// A send command, which is read in place from the log entry's payload, without copying.
     Send(SendView<'a>),
-    /// Any other command, fully decoded.
+    /// A command that has no variant of its own here, fully decoded.
     Other(Command),
 }
 
@@ -264,7 +264,7 @@ impl<'a> Iterator for ValidatedBatch<'a> {
     }
 }
 
-/// The 8 bytes before every command's fields.
+/// The 8-byte header that precedes each command's fields in a log entry.
 struct CommandHeader {
     kind: u8,
     sub: u8,

@@ -20,8 +20,8 @@ pub enum Follow {
     Reached {
         /// The name of the log consumer.
         name: String,
-        /// The index of the log entry that started this run of the consumer. It identifies progress reports from before
-        /// the consumer was rewound, which must not advance its position.
+        /// The index of the log entry that created the log consumer or last rewound it. It is used to recognize
+        /// progress reports from before a rewind, which must not advance the consumer's position.
         begun: LogIndex,
         /// The index of the last log entry that the log consumer has processed.
         upto: LogIndex,

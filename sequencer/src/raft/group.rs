@@ -144,9 +144,9 @@ impl Group {
         })
     }
 
-    /// Initializes the group with these voters, unless it already has members. Every node of a new group may call this,
-    /// with the same voters. Does nothing unless this replica is one of the founders: a founder that has joined
-    /// again would otherwise start a second group.
+    /// Initializes the Raft group with these voters, unless it already has members. Every node of a new group may call
+    /// this, with the same voters. Does nothing unless this replica is one of the group's original replicas. Without
+    /// that check, a founding node that has rejoined with a new replica would start a second Raft group.
     pub(crate) async fn initialize(&self, voters: &[NodeId]) -> Result<()> {
         let founders: Vec<ReplicaId> = voters.iter().copied().map(ReplicaId::from).collect();
         if !founders.contains(&self.replica) {
@@ -309,7 +309,7 @@ impl Group {
         answered.map_or(heard, |answered| answered.max(heard))
     }
 
-    /// Records contact with a leader.
+    /// Records that this replica has just heard from a Raft leader.
     pub(super) fn note_leader_contact(&self) {
         *self.heard.lock() = Instant::runtime_now();
     }

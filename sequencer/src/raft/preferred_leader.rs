@@ -30,8 +30,8 @@ pub(super) struct PreferredLeader {
 }
 
 impl PreferredLeader {
-    /// Initial state for a new leader. `by_itself` is true if it was elected because there was no leader, and false
-    /// after a transfer.
+    /// Creates the initial state for a new leader. `by_itself` is true if this node won an election held because there
+    /// was no leader, and false if leadership was transferred to it.
     pub(super) fn for_new_leader(by_itself: bool) -> PreferredLeader {
         PreferredLeader { was_away: by_itself, ready_since: None }
     }

@@ -29,8 +29,8 @@ use crate::runtime::{self, Instant};
 /// The interval between Raft heartbeats. Three heartbeats fit in one leader lease, and they cost half as much as with a
 /// 100 ms interval (docs/decisions/0008).
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
-/// How often the watchdog checks the ticker. If the ticker has not ticked between two checks, leader leases have
-/// expired.
+/// How often the watchdog checks the ticker, which drives Raft heartbeats and elections. If the ticker has not run
+/// between two checks, it has stalled for so long that the leader leases of idle shards have expired.
 const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
 /// The short tick interval used at startup, for as long as this node could immediately become the leader of some Raft
 /// group.

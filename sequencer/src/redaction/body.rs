@@ -38,7 +38,7 @@ const NESTING_MAX: usize = 100;
 /// A copy of a user's text inside a record's body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CopiedText {
-    /// The user to whom the body attributes the text. A quote may leave this 0.
+    /// The user whom the record's body names as the text's author. It may be 0 for a quote.
     pub(super) author: UserId,
     /// Identifies this copied text within the body. Pass it to [`body_without_copied_text`] to remove the text.
     pub(super) part: u64,

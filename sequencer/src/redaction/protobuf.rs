@@ -1,7 +1,7 @@
 //! Splits protobuf messages into fields, so that one field can be dropped and all others, also unknown ones, stay as
 //! they are.
 
-/// One field of a message.
+/// One field of a protobuf message.
 #[derive(Clone, Copy)]
 pub(super) struct Field<'a> {
     pub(super) number: u64,
@@ -13,7 +13,7 @@ pub(super) struct Field<'a> {
     pub(super) raw: &'a [u8],
 }
 
-/// The fields of a message, up to the first that is malformed.
+/// Iterates over the fields of a protobuf message, stopping at the first malformed field.
 pub(super) fn fields(mut message: &[u8]) -> impl Iterator<Item = Field<'_>> {
     std::iter::from_fn(move || {
         let (start, mut rest) = (message, message);

@@ -1,4 +1,4 @@
-//! The bot data stored in an account's row: bots' owners and API keys.
+//! The bot-related data in an account's row: a bot's owner and API keys, or the bots that a user owns.
 
 use logstore::id::{TimeMs, UserId};
 

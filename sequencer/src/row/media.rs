@@ -188,7 +188,7 @@ pub struct UploadTerms {
     pub until: TimeMs,
     /// Maximum number of unexpired uploads that no message refers to.
     pub open_max: u32,
-    /// Maximum bytes per day.
+    /// Maximum number of bytes that the user may upload per day.
     pub day_bytes_max: u64,
 }
 

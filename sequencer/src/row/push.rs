@@ -1,4 +1,4 @@
-//! The rows of push notification tokens.
+//! The state rows that store devices' push notification tokens.
 
 use std::fmt;
 

@@ -26,7 +26,7 @@ pub(super) struct Connections {
 }
 
 struct ConnectionSet {
-    /// The revision of the peer directory that this set of connections was last updated to match.
+    /// The revision of the peer directory (the list of other nodes and their addresses) that these connections reflect.
     revision: u64,
     by_node: BTreeMap<NodeId, Arc<PeerConnections>>,
 }

@@ -70,7 +70,7 @@ impl Replicas {
         self.by_shard.write().insert(group.shard(), LocalReplica { group, leader: None });
     }
 
-    /// Adds or removes a reason for which this node avoids leading any shard.
+    /// Adds (if `applies` is true) or removes a reason why this node should not lead any shard.
     pub(crate) fn avoid_leadership(&self, reason: &'static str, applies: bool) {
         let mut vetoes = self.vetoes.lock();
         let has_changed = if applies { vetoes.insert(reason) } else { vetoes.remove(reason) };

@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use super::task::Task;
 use super::time::Instant;
 
-/// Maximum simulated duration of blocking work.
+/// The longest time that a piece of blocking work can take on the simulation's virtual clock.
 const WORK_DURATION_MAX: Duration = Duration::from_millis(2);
 
 /// A simulated machine. A new task runs on the same machine as the task that spawned it.
@@ -198,7 +198,7 @@ impl SimulationState {
             task.future = Some(future);
             return;
         }
-        // The task finished, or its machine lost power while it ran.
+        // Remove the task: either it finished, or its simulated machine lost power while it ran.
         let gone = self.tasks.borrow_mut().remove(&id);
         drop((gone, future));
     }

@@ -170,7 +170,8 @@ struct Registration<'a, T> {
 
 impl<T> Registration<'_, T> {
     fn poll(&mut self, seen: u64, context: &mut Context<'_>) -> Poll<Result<u64, RecvError>> {
-        // Check for changes with the lock held, so that any later change finds the waker.
+        // Check for changes while holding the lock on the waiters, so that a change made after the check is sure to see
+        // this task's waker.
         let mut waiters = self.shared.waiters.lock();
         if let Some(news) = self.shared.change_since(seen) {
             return Poll::Ready(news);

@@ -140,8 +140,8 @@ fn event_for_friend_command(step: &FriendStep, seen: Friendship) -> Result<Optio
     }))
 }
 
-/// The notification that a contact receives when the user ends this friendship or pending request. `None` if there is
-/// nothing to end.
+/// Returns the notification to send to the other user when a user ends a friendship or pending friend request that is
+/// in the state `friendship`. Returns `None` if there is neither.
 fn event_for_ending_friendship(friendship: Friendship) -> Option<News> {
     match friendship {
         Friendship::Nothing => None,

@@ -354,7 +354,7 @@ impl ShardState {
         self.dedup.generation()
     }
 
-    /// Bytes of records accepted since the last `Seal`.
+    /// Total size in bytes of the records accepted since the last `Seal` command (a flush of the journal to a segment).
     pub fn unsealed_bytes(&self) -> u64 {
         self.unsealed_bytes
     }

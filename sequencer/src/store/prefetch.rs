@@ -55,7 +55,7 @@ struct PendingEntry {
 
 #[derive(Default)]
 struct PinnedRow {
-    /// The number of entries that use the key.
+    /// The number of log entries that need the row with this key.
     entries: u32,
     /// The size in bytes of this key's state row, or `None` until the row is in memory.
     held: Option<usize>,

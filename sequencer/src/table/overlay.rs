@@ -120,7 +120,7 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         }
     }
 
-    /// The row of a key.
+    /// Returns the row stored under `key`, if there is one.
     pub fn get<Q: Hash + Eq + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,

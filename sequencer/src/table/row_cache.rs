@@ -50,7 +50,8 @@ pub(super) struct ClockEvictor {
     pub has_evicted: bool,
     /// The hand of the CLOCK eviction algorithm: the index of the next hash table to scan for rows to evict.
     hand: usize,
-    /// The number of added rows that the eviction scan has yet to make up for by advancing `hand`.
+    /// The eviction scan's backlog: the number of rows added to the cache for which the scan has not yet advanced its
+    /// position (`hand`).
     owed: usize,
 }
 

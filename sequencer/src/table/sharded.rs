@@ -191,7 +191,7 @@ impl<K: Eq, V> Sharded<K, V> {
         self.parts.iter().map(HashTable::len).sum::<usize>() * size_of::<(K, V)>()
     }
 
-    /// Whether the map is full enough for its memory to be worth reusing.
+    /// Whether the map uses enough of its allocated capacity that the allocation is worth reusing.
     pub fn is_well_used(&self) -> bool {
         let sum = |of: fn(&HashTable<(K, V)>) -> usize| self.parts.iter().map(of).sum::<usize>();
         sum(HashTable::capacity) <= REUSABLE_CAPACITY_RATIO_MAX * sum(HashTable::len)

@@ -26,7 +26,7 @@ impl Progress {
         self.bar.inc(steps);
     }
 
-    /// Moves the bar to this many steps from its start.
+    /// Sets the progress bar's position to `steps` completed steps.
     pub fn set(&self, steps: u64) {
         self.bar.set_position(steps);
     }

@@ -39,7 +39,8 @@ pub fn write_stderr(bytes: &[u8]) {
     }
 }
 
-/// Writes a result to stdout. Nothing more is written after an error, so the output has no holes.
+/// Writes a command's output to stdout. After a write error nothing more is written, so the output may end early but
+/// never has a gap.
 pub fn write_stdout(text: &str) {
     if STDOUT_ERROR.get().is_none()
         && let Err(error) = io::stdout().write_all(text.as_bytes())

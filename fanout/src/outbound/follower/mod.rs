@@ -72,7 +72,8 @@ impl LogReader {
         })
     }
 
-    /// Allows the reader to skip conversations that this user was never in, when it reads missed records.
+    /// Restricts the reader to what `member` needs: when it reads missed records, it may skip conversations that this
+    /// user was never in.
     pub fn needs_only(&mut self, member: UserId) {
         self.needed.member = Some(member);
     }

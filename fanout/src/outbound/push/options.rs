@@ -173,7 +173,7 @@ impl Default for LoginOptions {
     }
 }
 
-/// The digest algorithm for `${sign}`.
+/// The hash algorithm that computes the value of the `${sign}` placeholder in a push request template.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Digest {

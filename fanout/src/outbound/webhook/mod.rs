@@ -400,7 +400,8 @@ impl Hooks {
             match self.start_delivery_tasks(&hook) {
                 Ok(started) => drop(running.insert(hook.name.clone(), started)),
                 Err(why) => {
-                    // Starting the webhook will keep failing until its settings are changed or the node restarts.
+                    // Only log the failure: starting this webhook cannot succeed until its settings are changed or the
+                    // node restarts.
                     tracing::warn!(hook = hook.name, why, "cannot start a webhook on this node");
                     let presence_changes = Arc::new(PresenceChanges::new(Wanted::default()));
                     running.insert(hook.name.clone(), RunningHook { hook, presence_changes, tasks: Vec::new() });

@@ -11,7 +11,7 @@ use super::skeleton::{NameMatch, name_keys};
 use crate::service::{Core, name};
 use crate::{Limits, RequestError};
 
-/// Number of rows requested per shard read.
+/// Number of state rows requested from a shard in one read.
 const ROWS_PER_READ: usize = 256;
 
 /// Returns the keys to try when looking up an account name in the table of names. They are the keys of the normalized

@@ -287,7 +287,7 @@ impl Accounts {
         Ok(accounts)
     }
 
-    /// The shards that may hold a name table entry for this name.
+    /// Returns the shards that may store the row that reserves this account name.
     fn shards_holding_name(&self, name: &str) -> Vec<&Arc<Shard>> {
         name_lookup_keys(name, &self.core.limits).iter().map(|claim| self.shard_owning_name(claim)).collect()
     }

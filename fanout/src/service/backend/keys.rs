@@ -55,7 +55,7 @@ impl Backend {
         Ok(self.core.sequencer.tell(&item_name, None).await?)
     }
 
-    /// Returns the service key that has this secret text.
+    /// Looks up a service key by its secret string.
     pub async fn verify_key(&self, secret: &str) -> Result<ServiceKey, RequestError> {
         let hash = hash_secret(secret);
         let key = self.list_keys().await?.into_iter().find(|key| key.hash == hash);

@@ -41,7 +41,7 @@ impl OpenDirectCache {
         other.is_empty()
     }
 
-    /// Returns the 1:1s in `directs` that are not open yet.
+    /// Returns the 1:1 conversations in `directs` that have not been opened yet.
     pub async fn not_open(
         &self,
         core: &Core,

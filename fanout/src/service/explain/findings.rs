@@ -15,7 +15,7 @@ use crate::tail::{Presence, PresenceStatus};
 pub enum MessageState {
     /// The message can be read.
     Stored,
-    /// The sender, a group admin or an operator recalled it.
+    /// The message was recalled by its sender, a group admin or an operator.
     Recalled,
     /// The message was a disappearing message, and its lifetime has ended.
     Expired,

@@ -239,7 +239,8 @@ fn derive_group_id(creator: UserId, request: ClientMsgId) -> ConversationId {
     ConversationId::group(u64::from_le_bytes(number) & (ConversationId::ID_LIMIT - 1))
 }
 
-/// The request id of a server-initiated change, made from the time and the user it concerns.
+/// Derives the request id for a group change that the server itself initiates, from the current time and the affected
+/// user.
 fn server_request_id(now: TimeMs, about: UserId) -> ClientMsgId {
     ClientMsgId(u128::from(now.0) << 80 | 7 << 76 | 2 << 62 | u128::from(about.0))
 }

@@ -18,7 +18,8 @@ impl Messages {
     ) -> Result<SeqId, RequestError> {
         parse_conversation_id(conversation)?;
         check_request_id(request)?;
-        // Only an existing message can be pinned. Unpinning works whatever has happened to the message.
+        // Check that the message exists only when pinning it. A message can be unpinned even if it is no longer
+        // readable.
         if is_pinned && let Err(fault) = self.read_visible_message(user, conversation, seq).await {
             let change = MessageName { conversation, sender: user, id: request };
             return self.original_seq_id_if_retry(change, RecordKind::GROUP_EDITED, fault).await;

@@ -66,9 +66,9 @@ pub(super) async fn is_visible_as_avatar(
     Ok(!core.filter_with_linearizable_reads(places, |of| *of, sees).await?.is_empty())
 }
 
-/// Cleans up a file's avatar references. Removes the references of profiles and groups that no longer use the file as
-/// their avatar. Also determines the outcome of unconfirmed avatar changes that began before the time `final_before`.
-/// Returns whether any avatar that used the file had been replaced.
+/// Cleans up the references that record a media file's use as an avatar. Removes the references of profiles and groups
+/// that no longer use the file as their avatar. Also determines the outcome of unconfirmed avatar changes that began
+/// before the time `final_before`. Returns whether any avatar that used the file had been replaced.
 pub(super) async fn sweep_avatar_references(
     core: &Core,
     media: MediaId,

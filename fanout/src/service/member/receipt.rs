@@ -68,7 +68,8 @@ struct CursorBuffer {
     pending: Mutex<PendingCursors>,
     /// Notified when a cursor update is buffered.
     filled: Notify,
-    /// Notified when the buffer is so full that the next batch should be stored early.
+    /// Notified when the buffer holds so many cursor updates that they should be stored without waiting for the usual
+    /// pause between batches.
     crowded: Notify,
 }
 
@@ -204,7 +205,8 @@ impl ReceiptsInner {
         (waiting, refused)
     }
 
-    /// Validates every cursor update. Rejected updates are rechecked after one shared linearizable read.
+    /// Validates every update of a delivered or read position. Rejected updates are checked again after a single
+    /// linearizable read, in case this replica was behind.
     async fn validate_updates(
         &self,
         user: UserId,
@@ -405,7 +407,8 @@ struct CheckedCursorUpdate {
     is_told: bool,
 }
 
-/// Checks that a member may move their cursor to `seq`. Returns `None` if it is already at or past it.
+/// Checks that a member may move their delivered or read position (their cursor) to `seq`. Returns `None` if the cursor
+/// is already at or past `seq`.
 fn check_cursor_update(
     state: &StateView<'_>,
     held: &Records,

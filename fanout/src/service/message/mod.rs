@@ -49,7 +49,7 @@ pub struct HistoryQuery {
 pub struct HistoryPage {
     /// The records, in the requested order.
     pub records: Vec<Record>,
-    /// The newest record the reader may see.
+    /// The seq_id of the newest record in the conversation that the reader may see.
     pub head: SeqId,
     /// The start of the next page, or `None` if this is the last.
     pub next_from: Option<SeqId>,

@@ -39,7 +39,7 @@ impl StaleBadge {
     }
 }
 
-/// The nonzero badge that this node last sent to a user's phones.
+/// The nonzero badge count (the number on the app's icon) that this node last sent to a user's phones.
 #[derive(Clone, Copy, Debug)]
 struct ShownBadge {
     badge: u32,

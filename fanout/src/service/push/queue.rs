@@ -29,7 +29,7 @@ pub(super) struct PendingPush {
     pub seq: SeqId,
     /// The seq_id of the oldest message that this notification covers.
     pub oldest: SeqId,
-    /// When the newest message was stored.
+    /// The time at which the newest message covered by this notification was stored.
     pub time: TimeMs,
     /// The index of the log entry that holds the oldest message covered by this notification.
     pub first: LogIndex,

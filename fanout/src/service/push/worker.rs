@@ -173,7 +173,7 @@ impl<'a> LeaderPushWorker<'a> {
         LeaderPushWorker { shard, pushes, reader, read, queue, woken, in_flight }
     }
 
-    /// Runs until another node leads or the shard stops.
+    /// Sends push notifications until another node becomes the shard's leader or the shard stops.
     async fn run(&mut self) -> Result<(), RequestError> {
         let mut look = tokio::time::interval(POLL_INTERVAL);
         let room = self.pushes.decider.limits.push_waiting as usize;

@@ -65,7 +65,8 @@ struct FieldLayout {
     name: String,
     value_type: ValueType,
     is_list: bool,
-    /// Whether the field tracks presence. For other fields, absence is the same as 0 or empty.
+    /// Whether the protobuf field distinguishes "not set" from its default value (explicit presence). If not, an absent
+    /// field means 0 or empty.
     tracks_presence: bool,
 }
 

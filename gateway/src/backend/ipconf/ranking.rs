@@ -20,8 +20,8 @@ const NOISE_MARGIN_FACTOR: f64 = 10.0;
 /// clients connect at once, the gateways' load reports differ mostly because some are older than others. Raising the
 /// target makes the ranking spread those clients almost evenly.
 const GROWTH_HORIZON_SECONDS: f64 = 30.0;
-/// A gateway never counts as crowded if its load exceeds that of the least loaded gateway by less than this many
-/// connections.
+/// A gateway counts as crowded (heavily loaded) only if it has at least this many more connections than the least
+/// loaded gateway.
 const CROWDED_MARGIN_CONNECTIONS: f64 = 200.0;
 /// On top of `CROWDED_MARGIN_CONNECTIONS`, each client tolerates a random amount of extra load, up to this fraction of
 /// the lowest gateway load. If all clients used the same threshold, those near a gateway would all choose it, and later

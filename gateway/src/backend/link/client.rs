@@ -231,7 +231,7 @@ impl CoreLink {
         self.cores.lock().clone()
     }
 
-    /// Whether the link accepts sends.
+    /// Whether this link to the core node can still forward clients' messages.
     pub(crate) fn is_open(&self) -> bool {
         self.sends.is_open()
     }
@@ -248,7 +248,7 @@ impl CoreLink {
         self.receipts.finish();
     }
 
-    /// Abandons the requests in flight.
+    /// Closes the link's request streams without waiting for the requests in flight.
     pub(crate) fn close(&self) {
         self.sends.close();
         self.reads.close();

@@ -6,7 +6,7 @@ use prost::Message;
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-/// Encodes `E` and decodes `D`.
+/// A protobuf codec that encodes messages of type `E` and decodes messages of type `D`.
 pub(super) struct ProstCodec<E, D>(PhantomData<fn(E) -> D>);
 
 impl<E, D> Default for ProstCodec<E, D> {

@@ -207,7 +207,8 @@ impl State {
         self.numbers
     }
 
-    /// Takes the next batch. `Some(None)` ends the stream, and `None` means that nothing is ready yet.
+    /// Takes the next batch of requests to send. Returns `Some(None)` when the stream must end, and `None` if no batch
+    /// is ready yet.
     fn next_batch(&mut self) -> Option<Option<proto::Questions>> {
         if self.phase == StreamPhase::Closed || (self.phase == StreamPhase::Finishing && self.waiting.is_empty()) {
             return Some(None);

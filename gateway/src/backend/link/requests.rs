@@ -28,7 +28,7 @@ use crate::wire::operation::{Operation, Who};
 /// A caller may receive live deliveries only if it is permitted to request this operation.
 const OPERATION_REQUIRED_FOR_DELIVERY: Operation = Operation::History;
 
-/// The state of one request stream.
+/// The core node's state for one stream of requests from a standalone gateway.
 pub(super) struct RequestHandler {
     pub(super) served: Arc<ServerState>,
     pub(super) followed: Arc<LiveQueue>,

@@ -64,7 +64,7 @@ pub(crate) struct LinkServer {
     task: JoinHandle<()>,
 }
 
-/// State shared by all streams.
+/// State shared by all the streams that this core node serves to standalone gateways.
 pub(super) struct ServerState {
     pub(super) core: Arc<LocalCore>,
     node: NodeId,

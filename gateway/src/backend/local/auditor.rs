@@ -121,7 +121,8 @@ pub(crate) fn audit_admin_system_messages(core: &LocalCore, messages: &[Outgoing
     drop(AuditedAction::begin(core, admin, Operation::Send, &request.encode_to_vec()));
 }
 
-/// The number that identifies a service key in the `session` claim of the tokens for which it is exchanged.
+/// Returns the number that identifies a service key. When the key is exchanged for a token, this number is stored in
+/// the token's `session` claim.
 pub(crate) fn service_key_id(key: &ServiceKey) -> u64 {
     key.hash as u64
 }

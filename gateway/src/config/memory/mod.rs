@@ -246,7 +246,7 @@ pub(super) fn explicit_defaults(config: &Config, sources: &[Vec<String>]) -> BTr
 /// Returns the configuration keys that the memory budget controls and whose values differ from the defaults.
 fn changed_keys(config: &Config) -> BTreeSet<&'static str> {
     let defaults = if config.dev { Config::dev() } else { Config::default() };
-    // Compare only these sections, because the others may hold paths that are not UTF-8.
+    // Compare only these configuration sections, because the other sections may hold paths that are not UTF-8.
     let Config { process, journal, sequencer, limits, .. } = config.clone();
     let values = keys_of(&Config { process, journal, sequencer, limits, ..defaults.clone() });
     let defaults = keys_of(&defaults);

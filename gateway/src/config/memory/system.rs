@@ -30,8 +30,9 @@ impl SystemMemory {
         SystemMemory { machine, cgroup: lowest.filter(|limit| *limit < machine.unwrap_or(1 << 62)) }
     }
 
-    /// Returns the default budget and its source. A cgroup's memory belongs to this process alone, apart from the page
-    /// cache, whereas a machine's is shared with other programs.
+    /// Returns the default memory budget, and the source of the limit from which it is derived. The source matters: a
+    /// cgroup's memory belongs to this process alone, apart from the page cache, whereas a machine's memory is shared
+    /// with other programs.
     pub(super) fn default_budget(self) -> (u64, &'static str) {
         match (self.cgroup, self.machine) {
             (Some(limit), _) => (limit / 4 * 3, "cgroup"),

@@ -167,7 +167,8 @@ impl Client {
         self.state.lock().hello_timeout_from = now;
     }
 
-    /// Waits until a frame of this size may be buffered before `hello`.
+    /// Waits for a memory permit to buffer a frame of this size from a connection that has not completed the `hello`
+    /// handshake.
     pub(crate) async fn large_frame_permit(&self, bytes: u32) -> LargeFramePermit {
         let of_address = match self.address.is_shared {
             true => None,

@@ -50,7 +50,7 @@ impl LaggingSet {
         self.count.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Unmarks a connection. It must be marked.
+    /// Removes a connection from the set of lagging connections. The connection must be in the set.
     pub(super) fn remove(&self, connection: ConnectionId) {
         let (word, bit) = self.bitmap_word_and_mask(connection);
         word.fetch_and(!bit, Ordering::Relaxed);

@@ -44,7 +44,8 @@ impl OutputBudget {
     pub(super) fn count(&self, counted: &mut usize, queued: usize) {
         let whole = queued - queued % ACCOUNTING_UNIT_BYTES;
         if whole != *counted {
-            // The difference is negative if the queue shrank. Wrapping arithmetic turns that into a subtraction.
+            // If the output queue shrank, the difference is negative. It wraps around, so adding it subtracts from the
+            // total.
             self.bytes.fetch_add(whole.wrapping_sub(*counted), Ordering::Relaxed);
             *counted = whole;
         }

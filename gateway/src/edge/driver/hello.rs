@@ -174,7 +174,7 @@ fn reply(gateway: &Gateway, connection: &Connection, request: &proto::Hello, cla
 
 /// A device's sync position, according to the cursor that it sent in `hello`.
 enum DevicePosition {
-    /// One log index per shard.
+    /// The device's position in each shard's log, as one log index per shard.
     Cursors(Vec<LogIndex>),
     /// The device's cursor is from another timeline of the data (history id), for example from before a restore. The
     /// device keeps only what the `CursorReset` push lists, and is sent everything again.
@@ -207,7 +207,8 @@ fn position_from_cursor(gateway: &Gateway, cursor: Option<&proto::Cursor>) -> Re
         let history = convert::id_bytes(gateway.history().0);
         return Ok(DevicePosition::Otherwise(proto::CursorReset { history, forks: Vec::new() }));
     }
-    // Ignore cursor positions for unknown shards instead of rejecting the device. At worst it is sent more data.
+    // Ignore sync cursor positions for unknown shards instead of rejecting the device. At worst, the device is sent
+    // more data than it needs.
     for step in &cursor.steps {
         if let Some(slot) = gateway.slot(step.slot) {
             told[slot] = told[slot].max(LogIndex(step.value));

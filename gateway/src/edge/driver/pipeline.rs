@@ -112,7 +112,7 @@ impl SendPipeline {
     }
 }
 
-/// The error for a message that follows one that was not accepted.
+/// Returns the error for a message that is refused because an earlier message in the same pipeline was not accepted.
 pub(super) fn predecessor_failed() -> RequestError {
     RequestError::new(Code::PredecessorFailed, "an earlier message was not accepted")
 }

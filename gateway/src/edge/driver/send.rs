@@ -185,8 +185,8 @@ fn parse_send_body(body: &Bytes, messages_max: usize) -> Result<send::SendBody, 
     Ok(request)
 }
 
-/// Whether the bug injected for testing, which swaps a request's first two messages, applies to a request of this many
-/// messages.
+/// Whether to swap the first two messages of a request that has this many messages. The swap is a deliberate bug,
+/// injected only for testing.
 #[cfg(feature = "plants")]
 fn should_inject_reordering(messages: usize) -> bool {
     logstore::plants::is_planted(logstore::plants::Plant::ReorderPipeline) && messages > 1

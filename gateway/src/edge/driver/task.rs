@@ -99,7 +99,7 @@ enum ConnectionEvent {
 
 /// What the connection's I/O task does next when a pause in reading ends.
 enum ResumeAction {
-    /// Read the next frame.
+    /// Resume reading frames from the client.
     Reading,
     /// Process the frame that the rate limit delayed.
     Held(Frame),

@@ -8,7 +8,7 @@ use std::ops::Range;
 use axum::http::header::{IF_MATCH, IF_NONE_MATCH, IF_RANGE, RANGE};
 use axum::http::{HeaderMap, HeaderName, Method};
 
-/// What a `GET` or `HEAD` request is answered with.
+/// The kind of response to send for a `GET` or `HEAD` request for a file.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Selection {
     /// Respond with the whole file. This is also the response to an unsupported `Range` header, such as one with

@@ -95,7 +95,8 @@ async fn take_over_socket(upgrade: OnUpgrade, guard: ConnectionGuard, encoding: 
     // A client should wait for the upgrade response before it sends messages. Tolerate a few early bytes, but drop the
     // connection if there are more.
     if parts.read_buf.len() <= SMALL_FRAME_BYTES {
-        // Copy the early bytes, because even an empty slice could keep the HTTP read buffer alive.
+        // Copy the bytes that were read past the end of the HTTP request, because even an empty slice of the HTTP read
+        // buffer could keep that buffer allocated.
         let early_bytes = Bytes::copy_from_slice(&parts.read_buf);
         tokio::spawn(websocket::serve(guard, parts.io.into_inner(), early_bytes, encoding));
     }

@@ -17,7 +17,7 @@ use super::conditional::{Selection, evaluate_request};
 use crate::config::{Config, RoleName, WebFile};
 use crate::media;
 
-/// The prefix of the names of the admin page's files.
+/// The prefix that marks an embedded web file as part of the admin page.
 const ADMIN_PREFIX: &str = "admin/";
 /// The admin page's Content Security Policy. It requires Trusted Types but allows no Trusted Types policy, so the
 /// browser refuses to parse any string as HTML.

@@ -162,8 +162,8 @@ fn waits_for(follower: &CatchUpTask<'_>, subscription: PendingSubscription) -> b
     follower.connection.update(|s| s.feed.as_ref().is_some_and(|feed| feed.waits_for(subscription))).unwrap_or(false)
 }
 
-/// Writes what the client missed to its output queue in pieces, waiting for room before each piece. Returns `None` if
-/// the shard's response became obsolete or the connection closed.
+/// Writes the data that the client missed to its output queue in pieces, waiting for room before each piece. Returns
+/// `None` if the shard's response to the subscription became obsolete, or if the connection closed.
 async fn write(
     follower: &CatchUpTask<'_>,
     subscription: PendingSubscription,

@@ -53,7 +53,7 @@ pub struct Gateway {
     limiter: Arc<Limiter>,
     clock: Arc<dyn Clock>,
     shards: Arc<[ShardId]>,
-    /// One encoder per shard, since a shard's deliveries arrive one at a time.
+    /// One log entry encoder per shard. One is enough, because a shard's deliveries arrive one at a time.
     pub(super) scratch: Box<[Mutex<EntryEncoder>]>,
     pub(super) outlets: Box<[ShardDeliveryState]>,
     pub(super) registry: Registry,

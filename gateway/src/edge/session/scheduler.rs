@@ -115,8 +115,8 @@ impl PendingEntry {
         }
     }
 
-    /// Delivers this log entry to the connection at `pairs[first]`, unless it already has it. Returns the number of
-    /// records addressed to that connection.
+    /// Delivers this log entry to the connection at `pairs[first]`, unless the connection has already received the
+    /// entry. Returns the number of records addressed to that connection.
     fn deliver_to_connection_at(&mut self, first: usize, give: &mut impl FnMut(EntryRecords<'_>)) -> usize {
         let pairs = self.pairs[first..].chunk_by(|a, b| a.0 == b.0).next().unwrap_or_default();
         if !std::mem::replace(&mut self.is_given[first], true) {

@@ -172,8 +172,9 @@ impl PreparedNode {
     }
 }
 
-/// Asks for new replicas with the new key in `key_file`. Only a refusal deletes that file: after a timeout, the cluster
-/// may have recorded the key, and then accepts no other.
+/// Asks the cluster to readmit this node with new replicas, using the new key in `key_file`. That file is deleted only
+/// if the cluster refuses. After a timeout it is kept, because the cluster may have recorded the key and would then
+/// accept no other.
 async fn request_first_readmission(
     client: &JoinClient,
     patience: Duration,

@@ -16,7 +16,7 @@ pub struct Changes {
 /// One reaction to a message, with the number of users who added it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReactionCount {
-    /// An emoji or a short word.
+    /// The reaction itself: an emoji or a short word.
     pub text: String,
     /// The number of users who added this reaction.
     pub count: u32,

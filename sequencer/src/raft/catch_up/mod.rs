@@ -57,7 +57,7 @@ pub(crate) enum CatchUpRequest {
 pub(crate) enum CatchUpResponse {
     /// The replica is busy. The leader should repeat the offer soon.
     Time,
-    /// Requests a chunk of a segment.
+    /// The lagging replica asks the leader for a chunk of a segment file.
     Piece {
         /// The segment.
         segment: Identity,

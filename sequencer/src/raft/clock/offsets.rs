@@ -16,7 +16,8 @@ use logstore::id::{NodeId, TimeMs};
 
 use crate::runtime::Instant;
 
-/// A clock that is further from the median than this is wrong.
+/// A node's clock is considered wrong if it differs from the median of all nodes' clocks by more than this many
+/// milliseconds.
 pub(crate) const SKEW_TOLERANCE_MS: i64 = 500;
 /// Number of clock samples kept per peer. The most precise sample is used.
 const SAMPLES_MAX: usize = 8;

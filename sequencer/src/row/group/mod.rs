@@ -56,7 +56,7 @@ pub struct GroupSettings {
 /// A muted member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Silenced {
-    /// The muted member. Leaving and rejoining does not end the mute.
+    /// The muted member. The mute stays in effect if they leave the group and rejoin.
     pub user: UserId,
     /// When the mute ends, measured by the timestamps of the shard's log.
     pub until: TimeMs,
@@ -95,7 +95,7 @@ impl GroupSettings {
         own.map_or(TimeMs(0), |at| self.silenced[at].until).max(self.muted_until)
     }
 
-    /// The invitation or request of a user.
+    /// Returns the user's pending invitation or join request for this group, if any.
     pub fn pending(&self, user: UserId) -> Option<&Pending> {
         self.pending.binary_search_by_key(&user, |pending| pending.user).ok().map(|at| &self.pending[at])
     }

@@ -102,7 +102,8 @@ impl MemberRow {
         }
     }
 
-    /// The row of a user who was never a member. It is what an aborted import leaves behind.
+    /// Creates a member row with no membership intervals, for a user who was never a member. An aborted import leaves
+    /// such rows behind.
     pub fn blank() -> MemberRow {
         MemberRow { intervals: SmallVec::new(), ..MemberRow::joined(SeqId(0), Ordinal(0), Role::Member, LogIndex(0)) }
     }

@@ -201,7 +201,7 @@ impl Reactor {
         self.reactions & 1 << place != 0
     }
 
-    /// Whether `request` is the id of one of the user's recent reaction changes, and therefore a retry.
+    /// Whether `request` is the id of one of the user's recent reaction changes. If so, the request is a retry.
     pub(crate) fn is_recent_request(&self, request: ClientMsgId) -> bool {
         self.recent.contains(&shorten_request_id(request))
     }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use logstore::RecordKind;
 use logstore::id::{ClientMsgId, UserId};
 
-/// The kind of a system log record.
+/// The kind of event that a record in a user's system log (their feed of notifications) reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum News {
     /// A friend request was sent.
@@ -89,7 +89,7 @@ pub struct SignalBody {
     pub from: UserId,
     /// The client_msg_id (idempotency key) of the notification's record.
     pub id: ClientMsgId,
-    /// The other user concerned, or 0 for none.
+    /// The other user whom the notification is about, or 0 for none.
     pub about: UserId,
     /// The text sent with a request (such as a friend request), or the name of an application-defined notification.
     pub text: String,

@@ -26,8 +26,8 @@ impl fmt::Debug for ClusterMetadata {
 impl ClusterMetadata {
     /// Maximum number of items: enough for the nodes, gateways and settings of a large cluster.
     pub const MAX: usize = 1024;
-    /// Maximum bytes of a name and its value together. All metadata together is therefore at most 1 MiB, and usually a
-    /// few KiB.
+    /// Maximum combined size in bytes of one metadata item's name and value. With this limit, the cluster's metadata
+    /// totals at most 1 MiB. It is usually a few KiB.
     pub const BYTES_MAX: usize = 1024;
 
     /// Builds the metadata from a list. `None` if it is unsorted or exceeds a limit.

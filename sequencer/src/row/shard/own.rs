@@ -45,7 +45,8 @@ pub struct OwnRow {
     owned: Vec<u64>,
 }
 
-/// The last time that fits in an id's 41 bits of milliseconds (in 2094). Later times are clamped to it.
+/// The latest time that fits in the 41-bit millisecond field of a server message id. It falls in the year 2094. Later
+/// times are clamped to it.
 const TIME_MAX: TimeMs = TimeMs(ServerMsgId::EPOCH_MS + (1 << 41) - 1);
 
 impl OwnRow {

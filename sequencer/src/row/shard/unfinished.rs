@@ -51,8 +51,8 @@ impl Unfinished {
         self.position_of_conversation(of).ok().map(|place| self.0[place].at)
     }
 
-    /// Checks that the list has room for an operation on the given conversation. If it has none, the caller retries
-    /// after other operations have finished.
+    /// Checks that the shard's list of unfinished operations has room for one on the conversation `of`. If it is full,
+    /// the caller retries after other operations have finished.
     pub(crate) fn check_room(&self, of: ConversationId) -> Result<(), Refusal> {
         let has_room = self.0.len() < Unfinished::MAX || self.position_of_conversation(of).is_ok();
         has_room.then_some(()).ok_or(Refusal::LimitReached)

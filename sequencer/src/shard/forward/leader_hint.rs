@@ -15,7 +15,7 @@ pub(in crate::shard) struct LeaderHint(Mutex<Option<PresumedLeader>>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::shard) struct PresumedLeader {
     pub(in crate::shard) node: NodeId,
-    /// The node that the local Raft group believed to be the leader when `node` was chosen.
+    /// The leader according to the local Raft replica, at the time when `node` was chosen as the node to forward to.
     known: NodeId,
 }
 

@@ -91,7 +91,8 @@ pub(crate) struct Forwarder {
     commands: AtomicUsize,
     bytes: AtomicUsize,
     wake: Notify,
-    /// Connections for which other nodes may hold pipeline state (the next message expected from that connection).
+    /// Client connections for which other nodes may hold send-ordering state (which message they expect next from that
+    /// connection).
     known_elsewhere: Mutex<HashSet<ConnectionId>>,
     reads: Mutex<PendingReads>,
     unanswered: UnansweredProposals,

@@ -127,7 +127,8 @@ async fn connect_and_open(
     Ok(sequencer)
 }
 
-/// The id of this node's replicas. `stored` is the peer list that the node had before it started.
+/// Returns the replica id that this node uses in every shard. `stored` is the list of peers that the node had saved
+/// before it started.
 pub(crate) fn local_replica_id(
     journal: &Journal,
     node: NodeId,

@@ -37,7 +37,8 @@ pub(super) struct ShardLoad {
     pub(super) can_seal: bool,
     pub(super) unsealed_records: u64,
     pub(super) unsealed_bytes: u64,
-    /// Time since the first record was added after the last `Seal` command.
+    /// The age of the shard's oldest record that was added after the last `Seal` command (a flush of the journal to a
+    /// segment).
     pub(super) age: Duration,
     pub(super) tail_bytes: u64,
     /// Whether the shard had heavy traffic recently: within a few multiples of `MemoryBudget::turnover`.
@@ -87,7 +88,7 @@ impl MemoryPolicy {
         if self.is_memory_growing_fast() { BURST_MEASURE_INTERVAL } else { MEASURE_INTERVAL }
     }
 
-    /// Whether memory use grows fast in relation to the budget.
+    /// Whether the expected growth in memory use exceeds a quarter of the shared memory budget.
     fn is_memory_growing_fast(&self) -> bool {
         self.growth.expected_bytes() > self.budget.shared_bytes / 4
     }

@@ -77,7 +77,7 @@ struct ProposalQueue {
     closed: bool,
 }
 
-/// A queued proposal, with the bytes that it counts towards the queue limit.
+/// A queued proposal, with the number of bytes that it adds to the queue's size for the purpose of the queue limit.
 struct QueuedProposal {
     commands: Vec<Command>,
     slots: Vec<PipelineSlot>,
@@ -227,7 +227,8 @@ impl Proposer {
         self.queued_bytes.fetch_sub(counted.bytes, Ordering::Relaxed);
     }
 
-    /// Wakes the task only if it is idle. When it is busy or waiting for an entry, it checks the queue by itself.
+    /// Wakes the proposer's task only if it is idle. When the task is busy or waiting for a log entry, it checks the
+    /// proposal queue by itself.
     fn wake_if_idle(&self) {
         if self.idle.swap(false, Ordering::SeqCst) {
             self.wake.notify_one();

@@ -24,7 +24,7 @@ impl Reply {
         Reply { call: Some(call), commands }
     }
 
-    /// Answers with one result per command.
+    /// Completes the proposal by passing its caller one result per command.
     pub(crate) fn send(mut self, results: ProposalResult) {
         debug_assert_eq!(results.len(), self.commands, "there must be one result per command");
         if let Some(call) = self.call.take() {

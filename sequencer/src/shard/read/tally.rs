@@ -49,7 +49,7 @@ struct SenderCounts {
     /// Each sender's number of records, not counting removed ones. Sorted by sender.
     sent: Box<[(UserId, u64)]>,
     removed: u64,
-    /// The earliest time at which one of the counted records expires.
+    /// The earliest expiry time among the records included in these counts.
     until: Option<TimeMs>,
 }
 

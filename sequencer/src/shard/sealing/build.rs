@@ -47,7 +47,7 @@ impl GenerationEntries {
         GenerationEntries { shard, after, payloads: Vec::new() }
     }
 
-    /// Adds the next entry's payload, which is empty for an entry without commands.
+    /// Appends the payload of the next log entry to this list. The payload is empty for an entry without commands.
     pub(super) fn push(&mut self, payload: Bytes) {
         self.payloads.push(payload);
     }

@@ -119,8 +119,8 @@ struct SealProgress {
     published: u64,
     /// The Raft checkpoint as of the last log entry in the newest published segment.
     checkpoint: Option<Checkpoint>,
-    /// The log index at which the second-to-last published flush to a segment ended. Journal entries up to this index
-    /// are no longer needed.
+    /// Journal entries up to this log index are no longer needed. It is the index at which the second-to-last completed
+    /// flush of the journal to a segment file ended.
     unneeded: LogIndex,
     /// The current run of consecutive failures to write a segment file, if any.
     seals: Option<FailureStreak>,
@@ -221,9 +221,9 @@ impl Sealing {
         self.published.notify_waiters();
     }
 
-    /// Resets progress after another replica's segments were installed. Those segments cover the `Seal` commands up to
-    /// number `published`, and end at `checkpoint`. `unneeded` is the log index just before the newest of them. Entries
-    /// that were queued to be written to segments are discarded.
+    /// Resets the progress of segment writing after another replica's segments were installed. Those segments cover the
+    /// `Seal` commands up to number `published`, and end at `checkpoint`. `unneeded` is the log index just before the
+    /// newest of those segments. Entries that were queued to be written to segments are discarded.
     pub(crate) fn replace_state(&self, published: u64, checkpoint: Checkpoint, unneeded: LogIndex) {
         {
             let mut progress = self.progress.lock();
@@ -271,7 +271,7 @@ impl Sealing {
         Some(trouble.what.clone())
     }
 
-    /// Whether the last sealing attempt failed.
+    /// Whether the last attempt to write journal entries to a segment file (a seal) failed.
     pub(crate) fn is_stuck(&self) -> bool {
         self.progress.lock().seals.is_some()
     }

@@ -72,7 +72,8 @@ impl ReplayedShard {
         &self.membership
     }
 
-    /// Applies a command as a new entry that does not advance log time.
+    /// Applies `command` as a new log entry. The entry reuses the shard's latest log timestamp, so the shard's clock
+    /// does not advance.
     pub(crate) fn execute(&mut self, command: &Command) -> Result<()> {
         let mut batch = BatchBuilder::new();
         batch.add(command);

@@ -56,7 +56,8 @@ impl ShardState {
         }
     }
 
-    /// Writes a row even if it is unchanged, so that the next segment includes it. Returns the row's key.
+    /// Stores a redacted state row, even if its value is unchanged, so that the next segment file includes it. Returns
+    /// the row's key.
     fn put_redacted_row(&mut self, key: Key, row: Row) -> Key {
         match (&key, row) {
             (&Key::Conversation(id), Row::Conversation(row)) => self.conversations.insert(id, row),

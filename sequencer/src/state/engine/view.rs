@@ -32,7 +32,8 @@ use crate::{GroupChange, Outcome, Refusal};
 /// The rows loaded from disk for one read of the state.
 #[derive(Debug, Default)]
 pub struct Brought {
-    /// The number of the newest `Seal` command such that all loaded rows include the changes up to that command.
+    /// The loaded rows all include the changes up to the `Seal` command (a flush of the journal to a segment) with this
+    /// number. It is the highest number for which that holds.
     pub(crate) as_of: u64,
     pub(crate) rows: HashMap<Key, Option<Row>>,
     pub(crate) places: HashMap<UserId, Vec<ConversationId>>,

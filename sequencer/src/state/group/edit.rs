@@ -22,7 +22,7 @@ struct EditableGroupState {
     lifetime_ms: u64,
     /// Members whose role changes.
     roles: Vec<(UserId, Role)>,
-    /// A member whose nickname changes.
+    /// The member whose nickname in the group changes, and their new nickname.
     nickname: Option<(UserId, String)>,
 }
 

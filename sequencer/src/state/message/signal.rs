@@ -63,7 +63,8 @@ impl ShardState {
         }
     }
 
-    /// Appends a broadcast's message to a user's system log, however many unread notifications the user has.
+    /// Appends a broadcast's message to a user's system log (their feed of notifications). The number of unread
+    /// notifications that the user already has does not prevent this.
     pub(in crate::state) fn append_system_message(&mut self, user: UserId, content: Bytes, out: &mut Applied) {
         let (id, text) = (self.next_signal_id(out), SYSTEM_SIGNAL_NAME.to_owned());
         let body = SignalBody { news: News::Custom, from: SYSTEM_USER, id, about: UserId(0), text, content };

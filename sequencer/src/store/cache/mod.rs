@@ -47,8 +47,8 @@ pub struct Mark {
     pub ordinal: u64,
     /// The last log index that the segment covers.
     pub index: LogIndex,
-    /// The hash that identifies the segment's logical content. It reveals a state store that was built from other
-    /// segments than this shard's.
+    /// The hash of the segment's logical content. It is used to detect a state store that was not built from this
+    /// shard's segments.
     pub identity: [u8; 32],
 }
 
@@ -422,7 +422,7 @@ enum RedbFailure {
     /// A value's own checksum does not match.
     Value,
     Damaged(String),
-    /// An error from outside redb.
+    /// An error raised by Skein's own code rather than by the redb database.
     Ours(Error),
 }
 

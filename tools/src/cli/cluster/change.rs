@@ -80,7 +80,7 @@ pub struct Request {
 }
 
 impl NodeArgs {
-    /// Builds the request that returns the node to service.
+    /// Builds the request that cancels the change in progress on the node and returns the node to service.
     pub fn cancel(self) -> Request {
         Request { action: NodeAction::Cancel, target: self }
     }

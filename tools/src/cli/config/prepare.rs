@@ -148,7 +148,8 @@ impl Args {
         quoted(&format!("{}/{file}", self.config_dir_on_target_host(name).trim_end_matches('/')))
     }
 
-    /// Returns the names in a certificate. They include the loopback names, for commands run on the machine itself.
+    /// Returns the host names to put in a certificate. They include `localhost` and `127.0.0.1`, so that commands run
+    /// on the same machine can connect.
     fn certificate_hosts(&self, own: Option<&Host>) -> Vec<String> {
         let given = own.into_iter().chain(&self.public_host).map(|host| host.0.as_str());
         let mut hosts: Vec<String> = given.chain(["localhost", "127.0.0.1"]).map(str::to_owned).collect();

@@ -137,7 +137,7 @@ fn conversation_row(row: &Conversation, names: &Names) -> ConversationRow {
     }
 }
 
-/// Truncates text to fit beside the other columns.
+/// Truncates text so that it fits in its table column.
 fn truncate_for_column(words: &str) -> String {
     const COLUMN_CHARS_MAX: usize = 40;
     match words.char_indices().nth(COLUMN_CHARS_MAX) {

@@ -40,7 +40,7 @@ struct Client {
     url: String,
     prefix: ObjectPath,
     store: AmazonS3,
-    /// The recently read chunks, newest first.
+    /// The most recently read chunks (byte ranges of S3 objects), newest first.
     chunks: Mutex<VecDeque<Chunk>>,
     staging: TempDir,
     runtime: Runtime,

@@ -35,7 +35,8 @@ pub use remote::Remote;
 /// The size of the block cache. A small one suffices, because scans bypass it and there are few lookups.
 const BLOCK_CACHE_BYTES: u64 = 8 << 20;
 
-/// Maximum number of snapshots to request from an older node that does not check their consistency itself.
+/// Maximum number of attempts to get a consistent snapshot from a node of an older release, which does not check the
+/// consistency of its snapshots itself.
 const SNAPSHOT_ATTEMPTS_MAX: u32 = 5;
 
 /// Arguments of `skein export`.

@@ -86,7 +86,7 @@ impl Account {
 }
 
 impl Name {
-    /// Builds the export line from a name row.
+    /// Builds an export's JSON line for an account name, from the row that reserves the name.
     pub fn of(name: String, row: &NameRow) -> Name {
         Name { name, user: Number(row.user.0), request: Hex(row.request.0), claimed_ms: row.claimed.0 }
     }

@@ -57,7 +57,7 @@ impl Removed {
         let (shard, index) = (self.erasing.iter().find(|own| own.owns(bucket)), record.index);
         let is_erased = |user| shard.is_some_and(|own| own.erasures.has_removed(user, index));
         let is_gone = |seq| upkeep.is_some_and(|upkeep| upkeep.has_removed(seq));
-        // Edits are removed along with their message.
+        // An edit record's body is removed if the message that it edits was removed.
         let changes_removed =
             || changed_by(record.kind, record.body.kept().map_or(&[], |body| body)).is_some_and(is_gone);
         if is_gone(record.seq) || (!record.kind.is_made() && is_erased(record.sender)) || changes_removed() {

@@ -110,8 +110,8 @@ struct Verifier {
     last_member: Option<u64>,
     last_changed: u64,
     last_reactor: Option<(u64, u8, u64)>,
-    /// How many more users the export must list for each reaction. The key is a message of the current conversation,
-    /// and the value has one count per reaction to it.
+    /// For each reaction, how many of the users who added it have not appeared in the export yet. The key identifies a
+    /// message of the current conversation, and the value has one count per reaction to that message.
     reacted: HashMap<u64, Vec<u32>>,
     current: Option<CurrentConversation>,
     time_ms: u64,

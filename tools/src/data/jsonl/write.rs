@@ -25,7 +25,7 @@ use super::member::Member;
 use super::removed::{Joined, Removed};
 use super::service_key::ExportedServiceKey;
 
-/// The scope of an export.
+/// Which conversations and accounts an export includes.
 pub enum Selection {
     /// Export all conversations and accounts.
     All,

@@ -187,7 +187,7 @@ fn measure_many_users(
 }
 
 impl<'a> MeasuredProcesses<'a> {
-    /// Waits for the processes to settle, and measures their idle CPU use.
+    /// Waits for the server processes to settle, then measures their CPU use while idle, as a baseline.
     fn with_idle_baseline(cluster: &'a LocalCluster) -> MeasuredProcesses<'a> {
         let mut testbed = MeasuredProcesses { cluster, idle: [0.0; 2] };
         std::thread::sleep(SETTLE_TIME);

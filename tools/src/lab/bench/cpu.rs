@@ -13,7 +13,7 @@ impl Cpu {
         let Ok(tasks) = std::fs::read_dir(format!("/proc/{pid}/task")) else { return Cpu::default() };
         for task in tasks.flatten() {
             let read = |file: &str| std::fs::read_to_string(task.path().join(file)).unwrap_or_default();
-            // The first number is the nanoseconds spent on a CPU.
+            // The first number in `schedstat` is the time spent running on a CPU, in nanoseconds.
             let on_cpu = read("schedstat").split(' ').next().and_then(|ns| ns.parse::<f64>().ok());
             let used = on_cpu.map_or_else(|| parse_cpu_seconds(&read("stat")), |ns| ns / 1e9);
             *seconds.entry(thread_name_prefix(read("comm").trim())).or_insert(0.0) += used;
@@ -30,7 +30,7 @@ impl Cpu {
         Cpu(all)
     }
 
-    /// Returns the time used since `before`.
+    /// Returns the CPU time used since the earlier sample `before`.
     pub fn since(&self, before: &Cpu) -> Cpu {
         let used = |(name, after): (&String, &f64)| (name.clone(), after - before.0.get(name).copied().unwrap_or(0.0));
         Cpu(self.0.iter().map(used).collect())

@@ -20,7 +20,7 @@ const ELEMENTS_PER_PAGE: usize = 4096 / size_of::<u32>();
 pub struct Machine {
     /// The duration of a trivial system call.
     pub system_call_ns: f64,
-    /// The duration of the first access to a newly allocated 4 KiB page.
+    /// The time in nanoseconds that the first access to a newly allocated 4 KiB memory page takes.
     pub fresh_page_ns: f64,
     /// The duration of a memory load whose result is the address of the next load (pointer chasing).
     pub memory_load_ns: f64,

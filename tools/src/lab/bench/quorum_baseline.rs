@@ -32,7 +32,7 @@ use crate::lab::load::poll::monotonic_ns;
 const MESSAGE_BYTES: usize = 256;
 /// Maximum bytes per write and sync.
 const WRITE_BYTES_MAX: usize = 256 << 10;
-/// Size of the file that is overwritten repeatedly.
+/// Size of the file that each echo process overwrites repeatedly to measure disk syncs.
 const FILE_BYTES: u64 = 64 << 20;
 /// Interval between sends. All messages scheduled within one interval are sent together, as in the real benchmark.
 const SEND_INTERVAL: Duration = Duration::from_micros(100);
@@ -160,8 +160,8 @@ impl Drop for EchoProcess {
     }
 }
 
-/// Runs one echo process: prints its address, unlinks its file, serves one connection and prints its fsync durations.
-/// Exits when stdin closes.
+/// Runs one echo process of the baseline benchmark. It prints its listen address, unlinks its data file, serves one
+/// connection, and prints its fsync durations. It exits when stdin closes.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let file = PrewrittenFile::create(&args.file)?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;

@@ -23,7 +23,7 @@ const WARMUP_SECONDS: f64 = 1.0;
 /// performance affect both alternating measurements alike.
 const PERIOD_SECONDS: f64 = 1.0;
 
-/// Measurements of the 1:1 load.
+/// Measurements of the 1:1 message traffic that runs alongside the main workload.
 #[derive(Default)]
 pub struct SideLoad {
     rate: f64,

@@ -21,7 +21,7 @@ pub const NUMBERS: u32 = 1 << (2 * MESSAGE_NUMBER_HALF_BITS);
 pub struct Stamp {
     /// The scheduled send time on the machine's monotonic clock, with a resolution of 256 ns.
     pub due_ns: u64,
-    /// The message's number, starting at 1, modulo [`NUMBERS`].
+    /// The message's sequence number in the benchmark, which starts at 1, modulo [`NUMBERS`].
     pub number: u32,
 }
 

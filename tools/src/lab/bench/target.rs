@@ -36,7 +36,7 @@ pub struct Target {
     pub admin: AdminArgs,
     /// Client addresses of the nodes started for the run. Empty for an existing server, whose address is in `globals`.
     pub listen: Vec<SocketAddr>,
-    /// HTTP addresses for metrics.
+    /// The server's HTTP addresses, from which metrics are scraped.
     pub http: Vec<SocketAddr>,
     /// The server's process ids, if they are known.
     pub pids: Vec<u32>,

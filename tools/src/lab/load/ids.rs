@@ -24,7 +24,7 @@ impl MessageIds {
         self.ahead_ms = server_time_ms as i64 - now_ms() as i64;
     }
 
-    /// Updates the cached time that new ids contain. Calling this once per frame is enough.
+    /// Updates the cached timestamp that is embedded in new message ids. Calling this once per frame is enough.
     pub fn refresh_time(&mut self) {
         self.now_ms = now_ms().saturating_add_signed(self.ahead_ms);
     }

@@ -40,7 +40,7 @@ pub enum Source {
 /// Classification of a received record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordClass {
-    /// The next expected message of the conversation, sent by another user.
+    /// The record is the next expected message of the conversation, and another user sent it.
     New,
     /// A message that the member sent.
     Own,

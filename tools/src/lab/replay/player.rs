@@ -244,7 +244,7 @@ impl Player {
 
     // ---- sending ----------------------------------------------------------------------------------
 
-    /// Queues a message for sending.
+    /// Adds the message with this index to the user's send queue.
     pub fn release(&mut self, message: u32) {
         self.queue.push_back(message);
     }
@@ -363,7 +363,7 @@ impl Player {
         self.spare.push(messages);
     }
 
-    /// Records a temporary refusal of a message.
+    /// Records that the server temporarily refused a message, and pauses sending until `retry_at`.
     pub fn record_refusal(&mut self, message: u32, retry_at: Instant) {
         self.refused.push(message);
         self.extend_pause_until(retry_at);

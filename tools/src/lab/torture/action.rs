@@ -32,11 +32,11 @@ pub enum Action {
 /// A membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MembershipAction {
-    /// The owner adds this user.
+    /// The group's owner adds this user to the group.
     Add(UserId),
     /// The owner removes this user.
     Remove(UserId),
-    /// The acting user leaves.
+    /// The user who performs the action leaves the group.
     Leave,
 }
 

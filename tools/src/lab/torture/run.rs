@@ -44,7 +44,7 @@ const FINAL_DELIVERY_TIMEOUT: Duration = Duration::from_secs(20);
 pub struct RunOutcome {
     /// Histogram of journal fsync durations on all nodes.
     pub syncs: Vec<SyncBucket>,
-    /// The reason, if the run was abandoned before the conversations were read back.
+    /// The reason why the run was abandoned, if that happened before the conversations were read back for checking.
     pub given_up: Option<Finding>,
 }
 

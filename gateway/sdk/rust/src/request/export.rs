@@ -23,7 +23,7 @@ pub struct Exported {
     pub history: HistoryId,
     /// Whether the node was created with `--dev`.
     pub dev: bool,
-    /// Each shard's position in the snapshot.
+    /// For each shard, the log position at which the export's snapshot was taken.
     pub shards: Vec<ExportShard>,
     /// The files of all shards.
     pub files: Vec<ExportFile>,

@@ -128,7 +128,7 @@ impl Connection {
     }
 }
 
-/// The pending durable ack of a batch.
+/// A handle for awaiting the server's acknowledgement that a batch of messages is durably stored.
 pub struct SendReply {
     reply: Reply<proto::SendReply>,
     messages: usize,

@@ -108,7 +108,7 @@ pub struct CompactPlan {
     /// The compaction drops data that was trimmed, recalled or erased up to the seal with this number. A seal writes
     /// the journal's new entries to a segment file. 0 drops nothing.
     pub drops_upto_seal: u64,
-    /// Whether the compaction is in progress.
+    /// Whether the compaction has already been requested and is in progress.
     pub asked: bool,
 }
 

@@ -33,7 +33,8 @@ pub(super) struct Renewal {
 }
 
 impl Renewal {
-    /// Renews the token in the background until the result is dropped. Returns `None` if the token does not expire.
+    /// Keeps renewing the token in a background task until the returned guard is dropped. Returns `None` if the token
+    /// does not expire.
     pub(super) fn spawn(self) -> Option<DropGuard> {
         let expires = read_expiry(&self.token)?;
         let stop = CancellationToken::new();

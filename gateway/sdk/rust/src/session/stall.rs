@@ -22,7 +22,8 @@ pub(super) struct StallDetector {
 }
 
 impl StallDetector {
-    /// Handles the response to a batch.
+    /// Updates the stall detector with the outcomes of a batch of sent messages. Any outcome other than a temporary
+    /// refusal ends the stall.
     pub(super) fn record_outcomes(&mut self, outcomes: &[SendOutcome], now: Instant) {
         let is_temporary = |outcome: &SendOutcome| matches!(outcome, Err(refusal) if refusal.is_of_the_moment());
         match outcomes.iter().all(is_temporary) {

@@ -13,7 +13,7 @@ use crate::wire::body::{encode, parse};
 use crate::wire::operation::Operation;
 use crate::wire::proto;
 
-/// The number of entries that are read together when a request has a filter.
+/// The number of audit log entries read per batch when a request has a filter.
 const ENTRIES_PER_READ: usize = 1000;
 /// Maximum number of audit log reads per request. This bounds the work for a filter that matches few entries.
 const READS_MAX: usize = 20;

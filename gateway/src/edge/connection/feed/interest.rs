@@ -37,7 +37,7 @@ pub struct Interest {
 struct PendingLatestSeqUpdate {
     seq: SeqId,
     ordinal: Ordinal,
-    /// Whether any of the new messages that this seq_id update stands for mentions or replies to the user.
+    /// Whether any new message covered by this latest-seq_id update mentions or replies to the user.
     mentioned: bool,
 }
 

@@ -423,7 +423,8 @@ enum RecordDeliveryDecision {
     Hole,
 }
 
-/// Appends a cursor update (field 2 of `Deliver`).
+/// Appends an update of the client's sync cursor (field 2 of `Deliver`), which sets its position in `shard` to the log
+/// index `told`.
 fn put_cursor_update(out: &mut BytesMut, shard: ShardId, told: LogIndex) {
     prost::encoding::message::encode(2, &convert::step(shard, told), out);
 }

@@ -37,8 +37,8 @@ impl ConversationPositions {
         self.has_forgotten
     }
 
-    /// Records that the client knows of the record `seq`. It was sent either the record itself, or a conversation
-    /// summary or latest seq_id that includes it.
+    /// Records that the client knows about the record with seq_id `seq`. The client was sent either the record itself,
+    /// or a conversation summary or latest-seq_id update that covers it.
     pub(super) fn mark_pushed(&mut self, conversation: ConversationId, seq: SeqId) {
         let position = self.advance(conversation, seq);
         position.pushed = position.pushed.max(seq);

@@ -37,7 +37,7 @@ pub(super) struct Schemas {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Direction {
     Request,
-    /// Anything that the server writes: a response, a push or the body of a webhook request.
+    /// A schema for a body that the server sends: a response, a push or a webhook request.
     Response,
 }
 

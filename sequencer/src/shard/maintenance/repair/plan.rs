@@ -1,8 +1,9 @@
 //! Chooses the segment of another replica that can replace a corrupt local segment.
 //!
-//! Invariants: the replacement covers whole local segments, and nothing beyond the newest local segment. It either has
-//! the same content hash as the corrupt segment, or comes from a replica that has completed every segment rewrite that
-//! the local replica has. So it holds no data that was already erased locally.
+//! Invariants: the replacement covers whole local segments, and nothing beyond the newest local segment. It never
+//! brings back data that was already erased locally, because it meets one of two conditions. Either it has the same
+//! content hash as the corrupt segment, or it comes from a replica that has completed every segment rewrite that the
+//! local replica has completed.
 
 use logstore::Manifest;
 use logstore::segment::{SegmentInfo, Span};

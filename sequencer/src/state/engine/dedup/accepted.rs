@@ -52,7 +52,7 @@ impl AcceptedId {
         self.id == split_u128(key.id.0) && pack_conversation_and_sender(key) == Some(self.place)
     }
 
-    /// The result to return when this message is retried, and the hash of the original body.
+    /// Returns the response to give if this message is sent again, and the hash of the message's original body.
     pub fn stored(&self) -> (Stored, BodyHash) {
         let stored = Stored { seq: self.seq, server_msg_id: self.server_msg_id, time: self.time, duplicate: true };
         (stored, self.body_hash)

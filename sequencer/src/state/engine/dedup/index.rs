@@ -42,7 +42,7 @@ pub(super) struct Index {
 
 #[derive(Debug, Default)]
 struct HashTable {
-    /// Empty until the first insertion.
+    /// The hash table's storage, divided into CPU cache lines. Empty until the first insertion.
     lines: Vec<CacheLine>,
     len: usize,
     doublings: u32,
@@ -126,8 +126,8 @@ impl Index {
         self.shrink_next > 0 || self.lines > held + TABLE_COUNT / 8
     }
 
-    /// Rebuilds the next few hash tables at their minimum size. An entry is dropped if `is_held` returns false for its
-    /// position (the number of a message id).
+    /// Rebuilds the next few hash tables at their minimum size. Each table entry holds the sequence number of a message
+    /// id, and is dropped if the callback `is_held` returns false for that number.
     pub fn shrink_step(&mut self, is_held: impl Fn(u32) -> bool) {
         for number in self.shrink_next..self.shrink_next + TABLES_PER_SHRINK_STEP {
             let part = &mut self.parts[number];
@@ -170,8 +170,8 @@ impl HashTable {
         self.len += 1;
     }
 
-    /// Rebuilds the table without its stale entries. Also doubles its size if the remaining entries would fill more
-    /// than half of it.
+    /// Rebuilds the hash table without its stale entries. Also doubles the table's size if the remaining entries would
+    /// fill more than half of it.
     fn make_room(&mut self, number: usize, is_held: impl Fn(u32) -> bool) {
         let full = std::mem::take(self);
         let entries =

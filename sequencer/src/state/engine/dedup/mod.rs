@@ -53,8 +53,8 @@ fn client_timestamp(id: ClientMsgId) -> TimeMs {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Generation {
-    /// The number of this generation (the message ids between two `Seal` commands). The `Seal` that ends it has the
-    /// same number.
+    /// The sequence number of this generation, which holds the message ids accepted between two `Seal` commands. It
+    /// equals the number of the `Seal` command that ends the generation.
     number: u64,
     /// The index of the log entry just before this generation. A generation holds the message ids between two `Seal`
     /// commands.

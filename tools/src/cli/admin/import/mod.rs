@@ -26,7 +26,7 @@ mod json;
 mod plan;
 mod table;
 
-/// Maximum number of problems that are listed when nothing is imported.
+/// Maximum number of problems in the input file to list when no account is imported.
 const PROBLEMS_LISTED_MAX: usize = 100;
 
 /// Arguments of `skein user import`.

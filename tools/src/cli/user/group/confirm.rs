@@ -38,7 +38,7 @@ impl Row for UserRow {
     }
 }
 
-/// Confirms the current announcement.
+/// Confirms that the signed-in user has read the group's current announcement.
 pub async fn confirm(signed: &Authenticated, group: ConversationId) -> Result<(), Failure> {
     let announced = signed.connection.group(group).await?.announced;
     Ok(signed.connection.confirm_announcement(group, announced).await?)

@@ -159,8 +159,8 @@ async fn send_import_commands(
         sender.add(step).await?;
     }
     send_records(input, source, sender).await?;
-    // Send the final import command of each conversation. Only now do conversations become visible, all of a shard's at
-    // once.
+    // Send the final import command of each conversation. This makes the imported conversations visible. All
+    // conversations on one shard become visible at the same time.
     let ends = steps::FinalSteps::new(source.import, source.verified, source.plan);
     send_command_per_line(input, source, sender, |line| ends.of(line)).await?;
     send_command_per_line(input, source, sender, steps::relation).await

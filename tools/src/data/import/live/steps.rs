@@ -171,7 +171,8 @@ impl<'a> AbortSteps<'a> {
         }
     }
 
-    /// Returns the remaining abort commands for the current conversation.
+    /// Returns the remaining commands that abort the import of the current conversation: one for any buffered members,
+    /// then `GiveUp`.
     pub fn finish(&mut self) -> Vec<Import> {
         let members = self.flush_buffered_members();
         let import = self.import;

@@ -69,7 +69,7 @@ impl Window {
         (self.from_ns..self.to_ns).contains(&ns)
     }
 
-    /// Returns the window's length in seconds.
+    /// Returns the length of this time window in seconds.
     pub fn seconds(&self) -> f64 {
         (self.to_ns - self.from_ns) as f64 / 1e9
     }
@@ -103,7 +103,7 @@ impl Texts {
         Texts((0..GENERATED_TEXT_COUNT).map(|text| (0..TEXT_BYTES).map(|at| byte(text, at)).collect()).collect())
     }
 
-    /// The text of message `n`.
+    /// Returns the generated text to send as benchmark message number `n`.
     pub fn of(&self, n: u32) -> &[u8] {
         &self.0[n as usize % self.0.len()]
     }

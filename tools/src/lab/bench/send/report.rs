@@ -125,7 +125,7 @@ pub struct JournalReport {
 pub struct Baselines {
     /// Costs of basic operations, measured before the run.
     pub machine: Machine,
-    /// Write and sync of a single page, measured before the run.
+    /// The time to write and sync a single page to disk, measured before the run as a baseline.
     pub page_sync: SyncBaseline,
     /// The baseline time to write and fsync a block of this run's average block size. Measured after the run.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -50,7 +50,8 @@ impl Traffic {
         Ok(Traffic { senders, other })
     }
 
-    /// Like `open`, but creates its own accounts and conversations, to run alongside another load.
+    /// Like `open`, but first creates its own accounts and conversations, so that this traffic can run alongside
+    /// another workload.
     pub fn beside(args: &Args, target: &Target, servers: &[SocketAddr]) -> Result<Traffic, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let participants =

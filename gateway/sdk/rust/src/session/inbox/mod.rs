@@ -109,7 +109,8 @@ pub struct Inbox {
 enum CatchUpPhase {
     /// At least one shard has not finished its catch-up yet.
     InProgress,
-    /// The server has finished the catch-up for every shard, but some records may still be missing.
+    /// The server has finished sending catch-up data for every shard, but the client may still have to fetch some
+    /// missing records.
     Received,
     /// [`Event::CaughtUp`] has been emitted.
     Reported,

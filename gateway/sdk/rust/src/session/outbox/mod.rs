@@ -73,7 +73,7 @@ struct QueuedMessage<T> {
 pub struct Settled<T> {
     /// The message as sent.
     pub message: Outgoing,
-    /// The value that the caller supplied with the message.
+    /// The value that the caller attached to the message when submitting it, returned unchanged.
     pub owner: T,
     /// The message's final outcome.
     pub outcome: SendOutcome,

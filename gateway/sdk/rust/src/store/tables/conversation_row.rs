@@ -25,9 +25,10 @@ pub(super) struct ConversationRow {
     pub lifetime_from: SeqId,
     /// The seq_id of the last edit, recall or reaction. A history page that was read before it is outdated.
     pub last_change: SeqId,
-    /// The read position that the server is known to have.
+    /// The user's read position in this conversation, as the server is known to have stored it.
     pub read_reported: SeqId,
-    /// Whether the state must be read from the server, because the user joined after the last catch-up.
+    /// Whether the conversation's state must be fetched from the server, because the user joined the conversation after
+    /// this device last caught up.
     pub is_stale: bool,
 }
 

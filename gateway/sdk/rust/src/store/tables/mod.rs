@@ -47,7 +47,7 @@ pub struct Store {
     database: Arc<Mutex<Database>>,
 }
 
-/// The tables, as one transaction sees them.
+/// Access to the local store's SQLite tables within one transaction.
 struct Tables<'a> {
     database: &'a Database,
     /// The store's owner. 0 before the first connection.

@@ -108,8 +108,8 @@ impl Tables<'_> {
         self.execute(sql, (record.conversation.to_bytes(), record.client_msg_id.0.to_be_bytes()))
     }
 
-    /// Removes an acknowledged message from the send queue if the stored conversation has already reached the message's
-    /// seq_id. The record of such a message will never arrive.
+    /// Removes an acknowledged message from the send queue if the locally stored conversation has already reached the
+    /// message's seq_id. The session will never deliver that message's record, so it cannot be waited for.
     pub(super) fn dequeue_acked_behind_latest_seq(&self) -> Result<(), StoreError> {
         self.execute(
             "DELETE FROM queue WHERE seq_id IS NOT NULL \

@@ -59,7 +59,7 @@ pub enum Status {
     Online,
     /// The client is trying to reconnect, for this reason.
     Offline(String),
-    /// The client has given up, for this reason.
+    /// The client has stopped and will not reconnect. The string gives the reason.
     Stopped(String),
 }
 
@@ -73,7 +73,7 @@ pub struct Entry {
 /// What the keys and the editor are used for.
 #[derive(Debug, PartialEq)]
 pub enum Mode {
-    /// Writing a message or a command.
+    /// The user is typing a message or a command.
     Compose,
     /// Choosing a message to act on.
     Select,

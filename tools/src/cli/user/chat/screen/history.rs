@@ -90,7 +90,7 @@ impl History {
         self.scroll_rows(pages * usize::from(page_rows).cast_signed());
     }
 
-    /// Shows the newest message, and follows later ones.
+    /// Scrolls to the newest message, and keeps scrolling as new messages arrive.
     pub fn scroll_to_end(&mut self) {
         (self.anchor, self.pending_scroll, self.reveals_selection) = (None, 0, false);
         self.invalidate();

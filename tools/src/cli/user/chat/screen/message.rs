@@ -31,7 +31,7 @@ pub struct Describer {
 }
 
 impl Describer {
-    /// Creates a describer with an empty cache.
+    /// Creates a `Describer` that reads from `store`, with an empty cache of user names.
     pub fn new(store: Store) -> Describer {
         Describer { store, names: Names::default() }
     }

@@ -35,7 +35,7 @@ pub enum PickerKind {
     Messages,
 }
 
-/// One item of a picker.
+/// One option in a picker, the pop-up list from which the user chooses.
 pub struct Choice {
     pub heading: String,
     /// A time or an unread count, shown opposite the heading.

@@ -28,7 +28,7 @@ mod list;
 mod overlay;
 mod parts;
 
-/// The smallest terminal in which the chat is usable.
+/// The minimum terminal width, in columns, at which the chat is usable.
 const COLUMNS_MIN: u16 = 20;
 const ROWS_MIN: u16 = 8;
 /// The minimum terminal width, in columns, at which the conversation list is shown.
