@@ -60,7 +60,7 @@ impl Load {
         self.conversations
     }
 
-    /// The `n`th conversation and its two users.
+    /// Returns the id of generated conversation number `n`, and its two users.
     pub fn conversation(n: u64) -> (ConversationId, [UserId; 2]) {
         let users = [UserId(2 * n + 1), UserId(2 * n + 2)];
         (ConversationId::direct(users[0], users[1]), users)

@@ -9,7 +9,8 @@ pub fn drop_cached(file: &File) {
         .expect("cannot evict the file from the page cache (posix_fadvise)");
 }
 
-/// Panics, because a measurement of cold reads would be wrong without the eviction.
+/// Always panics, because this platform's version cannot evict the file from the page cache. A measurement of cold
+/// reads would be wrong without that eviction.
 #[cfg(not(target_os = "linux"))]
 pub fn drop_cached(_file: &File) {
     panic!("this benchmark needs Linux (posix_fadvise and /proc)");

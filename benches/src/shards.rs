@@ -74,7 +74,7 @@ pub struct ShardsOptions {
     pub file_bytes: u64,
     /// A shard seals its log entries into a segment file once they reach this many bytes.
     pub seal_bytes: u64,
-    /// Number of newly sealed segments that one compaction merges.
+    /// The number of segment files, newly written from the journal, that one compaction merges.
     pub merge_inputs: usize,
 }
 

@@ -22,7 +22,7 @@ impl Lifetime {
         begun.checked_sub(1).map_or(0, |newest| lifetimes[newest].ms)
     }
 
-    /// Returns the message lifetimes (expiry settings) that apply to the seq_ids in `first..=last`.
+    /// Returns those of `lifetimes` (message expiry settings) that apply to the seq_ids in `first..=last`.
     pub fn within(lifetimes: &[Lifetime], first: SeqId, last: SeqId) -> &[Lifetime] {
         let begun = lifetimes.partition_point(|lifetime| lifetime.from <= first).saturating_sub(1);
         let end = lifetimes.partition_point(|lifetime| lifetime.from <= last);

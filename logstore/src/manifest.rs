@@ -82,8 +82,8 @@ impl Manifest {
         self.checkpoint.as_ref()
     }
 
-    /// The number of the last seal (flush to a segment) whose state rows are known to be in the state store; 0 if there
-    /// is none.
+    /// Seals (flushes to a segment file) are numbered. Returns the number of the last one whose state rows are known to
+    /// be in the on-disk state store, or 0 if there is none.
     pub fn store_mark(&self) -> SegmentOrdinal {
         self.store_mark
     }

@@ -9,7 +9,7 @@ pub use skein_ids::RecordKind;
 
 use crate::id::{BodyHash, ClientMsgId, ConversationId, LogIndex, Ordinal, SeqId, ServerMsgId, TimeMs, UserId};
 
-/// The location of a record's body.
+/// Describes where a record's body is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyPlace {
     /// The body is `len` bytes at `offset` in the payload of the log entry given by the record header's `index`.

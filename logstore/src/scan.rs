@@ -34,7 +34,7 @@ impl SegmentSet {
         newest_rows(&segments[..segments.partition_point(|segment| segment.span().last <= upto)], &[])
     }
 
-    /// Every record and trimmed range, in the order of (bucket, conversation, seq).
+    /// Iterates over every record and every range of trimmed records, sorted by (hash bucket, conversation, seq_id).
     pub fn items(&self) -> Result<ItemScan> {
         ItemScan::new(self.segments().iter().map(|segment| segment.items()))
     }

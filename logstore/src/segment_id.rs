@@ -71,7 +71,7 @@ pub enum Section {
     DirectoryRestarts,
     /// The index of the state row blocks.
     DeltaIndex,
-    /// The offset of each entry in the index of state row blocks.
+    /// The section that holds the byte offset of each entry in the index of the segment's state row blocks.
     DeltaRestarts,
     /// Bloom filters, one for each block of state rows, over the keys in that block.
     DeltaFilter,

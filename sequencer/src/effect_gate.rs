@@ -19,7 +19,7 @@ use crate::runtime::{self, Instant};
 /// Maximum time for which one snapshot delays friend requests, registrations and other cross-shard operations.
 const PAUSE_DURATION_MAX: Duration = Duration::from_secs(2);
 
-/// A request to pause or resume a node's delivery of cross-shard messages (effects).
+/// A request to pause or resume a node's delivery of the messages that shards send to each other (effects).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hold {
     /// Pause the delivery of cross-shard messages so that the given node can take a snapshot. Respond once no delivery

@@ -242,7 +242,8 @@ pub enum Error {
         /// The last entry of the journal.
         last: LogIndex,
     },
-    /// Every attempt at a consistent snapshot captured only part of some cross-shard operation.
+    /// No consistent snapshot of all shards could be taken. In every attempt, some operation that spans shards was
+    /// included on some of them but not on others.
     #[error(
         "no consistent snapshot of all shards in {attempts} attempts ({why}); check that all nodes are up and retry"
     )]

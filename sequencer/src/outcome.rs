@@ -73,7 +73,7 @@ pub enum Refusal {
     WrongShard,
     /// There is no such conversation.
     NoSuchConversation,
-    /// The actor is not a member.
+    /// The user who made the request is not a member of the conversation.
     NotMember,
     /// The actor is a member but may not do this.
     NotAllowed,
@@ -92,7 +92,7 @@ pub enum Refusal {
     Retry,
     /// The session is unknown or expired, or its secret was already used.
     SessionOver,
-    /// The cursor is beyond the conversation's latest seq_id.
+    /// The requested delivered or read position is beyond the conversation's latest seq_id.
     CursorAhead,
     /// A limit has been reached on the number of members, membership intervals, sessions or pending name claims.
     LimitReached,

@@ -67,7 +67,7 @@ impl<R: BufRead> Lines<R> {
         without_bom(&self.line)
     }
 
-    /// The current line, which must be UTF-8.
+    /// Returns the current line as text. Fails if it is not valid UTF-8.
     pub fn text(&self) -> io::Result<&str> {
         let not_utf8 = |_| io::Error::new(ErrorKind::InvalidData, "not UTF-8; save the text as UTF-8");
         std::str::from_utf8(self.line()).map_err(not_utf8)

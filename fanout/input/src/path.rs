@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-/// A path after expansion.
+/// A path in which a leading `~` has been expanded to the home directory, if possible.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ExpandedPath {

@@ -54,7 +54,8 @@ enum KeySource {
 type Claims = Map<String, Value>;
 
 impl Issuer {
-    /// Sets up an issuer. An error names the invalid configuration key.
+    /// Sets up an external token issuer from its options. On error, returns the name of the invalid configuration key
+    /// and the reason.
     pub fn open(
         name: &str,
         options: &IssuerOptions,

@@ -101,7 +101,7 @@ impl Issuers {
     }
 }
 
-/// Refreshes the keys periodically, for as long as the issuers are in use.
+/// Periodically refreshes the keys of the external token issuers, for as long as the issuers are in use.
 pub async fn keep_keys(issuers: Weak<Issuers>) {
     while let Some(issuers) = issuers.upgrade().filter(|issuers| !issuers.all.is_empty()) {
         issuers.refresh_keys().await;

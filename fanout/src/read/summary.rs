@@ -26,7 +26,7 @@ pub struct ConversationSummary {
     pub last_time: TimeMs,
     /// The seq_id of the last record that the member has read.
     pub read_seq: SeqId,
-    /// The member's delivered cursor.
+    /// The seq_id up to which messages have been delivered to the member.
     pub delivered_seq: SeqId,
     /// Number of messages from other users after the member's read cursor.
     pub unread: u64,
@@ -34,7 +34,7 @@ pub struct ConversationSummary {
     pub mentions: u64,
     /// Whether the user is currently a member.
     pub active: bool,
-    /// The first visible seq_id.
+    /// The seq_id of the first record that the member may see.
     pub visible_from: SeqId,
     /// The group's name. For a former member, its name when they left.
     pub title: String,

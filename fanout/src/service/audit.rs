@@ -69,7 +69,8 @@ impl Audit {
         self.shard().level() < Level::FIFTH
     }
 
-    /// Waits briefly for this node to apply every stored entry. Returns whether it has.
+    /// Waits briefly until this node has applied every audit log entry that has been stored. Returns `false` if it did
+    /// not catch up in time.
     pub async fn catch_up(&self) -> bool {
         catch_up::catch_up(vec![self.shard()]).await.is_empty()
     }

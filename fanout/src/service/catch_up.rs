@@ -34,7 +34,8 @@ impl Services {
     }
 }
 
-/// Returns the shards that did not catch up in time.
+/// Waits briefly for this node's replicas of `shards` to apply everything that has been committed. Returns the shards
+/// that did not catch up in time.
 pub(super) async fn catch_up(mut shards: Vec<&Arc<Shard>>) -> BTreeSet<ShardId> {
     shards.retain(|shard| shard.is_replicated());
     let waits: Vec<_> = shards.iter().map(|shard| has_caught_up(shard)).collect();

@@ -24,7 +24,7 @@ pub struct Relations {
     core: Arc<Core>,
 }
 
-/// A user's public information.
+/// A user's public information, such as their id and account name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Card {
     /// The contact's user id.

@@ -130,7 +130,7 @@ impl Services {
         }
     }
 
-    /// Starts the periodic retention sweep. Call it once, inside a runtime.
+    /// Starts the periodic job that removes old records according to `policy`. Call it once, inside an async runtime.
     pub fn retain_by(&self, policy: RetentionPolicy) {
         self.removals.start_retention_job(policy);
     }

@@ -104,7 +104,8 @@ impl Hub {
         self.dispatch_with_privacy(batch, &RecipientRestrictions { receipts, ..RecipientRestrictions::default() })
     }
 
-    /// Returns the deliveries of the next entry, without those that `privacy` forbids.
+    /// Returns the records and recipients to deliver for the next log entry, leaving out the deliveries that `privacy`
+    /// forbids.
     pub(super) fn dispatch_with_privacy(
         &mut self,
         batch: &Arc<TailBatch>,

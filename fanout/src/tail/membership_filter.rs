@@ -78,8 +78,8 @@ impl MembershipFilters {
     /// Records that a user has a conversation on a shard.
     pub fn set(&self, user: UserId, shard: ShardId) {
         for word in self.filter_words_of(user) {
-            // Check before writing. Most users are added repeatedly, and a word that is only read stays in every CPU
-            // core's cache.
+            // Read the bit first, and write only if it is not yet set. Most users are added repeatedly, and a memory
+            // word that is only read can stay in every CPU core's cache.
             if !ShardMask(word.load(Ordering::Relaxed)).has(shard) {
                 word.fetch_or(ShardMask::of(shard).0, Ordering::Relaxed);
             }

@@ -65,7 +65,8 @@ pub const EXPORTS_MAX: usize = 4;
 /// Maximum number of HTTP connections. It is higher than the limits on concurrent requests and media transfers
 /// combined. Each connection may buffer 256 KiB of a request, which makes 100 MB for all of them.
 pub const HTTP_CONNECTIONS_MAX: usize = 2 * HTTP_REQUESTS_MAX + HTTP_TRANSFERS_MAX;
-/// Maximum size of a JSON request: a frame's 64 KiB, at up to four bytes of JSON per byte.
+/// Maximum size of a JSON request. It allows for the content of a full 64 KiB binary frame, with up to four bytes of
+/// JSON for each of its bytes.
 pub const HTTP_REQUEST_BYTES_MAX: usize = 256 << 10;
 /// Timeout for receiving a whole HTTP request.
 pub const HTTP_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

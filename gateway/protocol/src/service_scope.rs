@@ -54,7 +54,7 @@ impl ServiceScope {
         }
     }
 
-    /// The scope with this name.
+    /// Returns the service scope called `name`, or `None` if there is none.
     pub fn from_name(name: &str) -> Option<ServiceScope> {
         ServiceScope::ALL.iter().copied().find(|scope| scope.name() == name)
     }

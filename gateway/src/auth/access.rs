@@ -13,7 +13,7 @@ use super::verifying::PublicKeys;
 /// The role that a token grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// A user acting as themselves.
+    /// An ordinary user, acting on their own account.
     User,
     /// A program acting as a bot, limited to its key's scopes.
     Bot(Scopes),

@@ -12,7 +12,7 @@ pub(crate) const SESSION_CHECK_BODY: &[u8] = &[0x78, 0x01];
 /// The identity of the caller who made a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller {
-    /// The account; 0 before `hello`.
+    /// The id of the caller's account. It is 0 before the `hello` handshake.
     pub user: UserId,
     /// The token's role.
     pub role: Role,

@@ -23,8 +23,8 @@ pub(crate) trait ConnectionHandle: Send + Sync + 'static {
     /// presented.
     fn credential(&self) -> Bytes;
 
-    /// Stores the connection's credential: first the token, and later the verified-token proof that a core node issued
-    /// for it.
+    /// Stores the connection's credential. At first this is the client's token. Later it is the proof that a core node
+    /// issued after verifying that token.
     fn set_credential(&self, credential: &[u8]);
 
     /// Records a presence request that a core has accepted, so that it can be replayed after a failover to another

@@ -36,7 +36,7 @@ pub struct MediaConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MediaStoreName {
-    /// A local directory on the node.
+    /// Media files are stored in a local directory on the node.
     Directory,
     /// An S3-compatible object store.
     S3,

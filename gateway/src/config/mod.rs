@@ -129,7 +129,7 @@ pub struct Config {
 pub enum RoleName {
     /// The gateway role, which serves client connections and their sessions.
     Gateway,
-    /// Stores, orders and fans out messages.
+    /// The core role, which stores and orders messages and fans them out to recipients.
     Core,
 }
 
@@ -227,7 +227,7 @@ impl GatewayConfig {
 pub struct JournalConfig {
     /// Size of one journal file.
     pub file_bytes: Size,
-    /// Maximum size of a block (one group commit).
+    /// Maximum size of a journal block, which holds the entries that are written and synced together.
     pub block_bytes_max: Size,
     /// Number of journal files that are preallocated ahead of the one being written.
     pub reserve_files: usize,
@@ -500,7 +500,7 @@ impl Config {
         toml::to_string(self).expect("a Config serializes to TOML")
     }
 
-    /// Whether this process has the role.
+    /// Whether this process runs the given role, such as core or gateway.
     pub fn has_role(&self, role: RoleName) -> bool {
         self.roles.contains(&role)
     }

@@ -48,7 +48,7 @@ pub(crate) struct Directory {
 /// The reason an upload failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UploadError {
-    /// The size differs from the declared size.
+    /// The size of the uploaded data differs from the size that was declared for the upload.
     #[error("the upload has the wrong size: received {came} bytes, but {announced} were declared")]
     Size {
         /// Bytes received so far.

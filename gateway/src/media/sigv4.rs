@@ -17,7 +17,7 @@ pub(super) struct Signer {
     pub(super) key_id: String,
     pub(super) secret: String,
     pub(super) region: String,
-    /// `https://host:port`, normalized and without a path.
+    /// The object store's endpoint, as `https://host:port`, normalized and without a path.
     pub(super) endpoint: String,
     /// The URL path prefix of all S3 objects: `/bucket`, or empty.
     pub(super) path: String,

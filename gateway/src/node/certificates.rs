@@ -20,7 +20,7 @@ use crate::edge::tls::{self, ReplaceableCertificate, TlsError};
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const TLS_TOGGLE_ERROR: &str = "turning TLS on or off needs a restart";
 
-/// The certificates in use.
+/// The TLS certificates that this process currently uses for clients and for other nodes.
 pub(super) struct Certificates {
     client: Option<Arc<ReplaceableCertificate>>,
     peers: Option<PeerTls>,

@@ -46,7 +46,7 @@ struct StoredCluster {
     format: u32,
     cluster: String,
     shards: u16,
-    /// During bootstrap only: the initial number of nodes.
+    /// The number of nodes that the new cluster is to start with. Set only while the cluster is being bootstrapped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     wanted: Option<u16>,
     /// The storage format level that the new cluster starts at. Present only during bootstrap, and only if it is above

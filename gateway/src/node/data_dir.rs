@@ -113,7 +113,7 @@ pub enum DataDirError {
     NewerFormat {
         /// The path of the data directory.
         path: PathBuf,
-        /// The format given in `node.toml`.
+        /// The data format version that `node.toml` specifies.
         found: u32,
     },
     /// `node.toml` is invalid.
@@ -144,7 +144,7 @@ pub enum DataDirError {
         /// The path of the incomplete data directory.
         path: PathBuf,
     },
-    /// The directory has data but no identity file.
+    /// The data directory holds data, but not the file that identifies the node (`node.toml`).
     #[error("data directory {path} has a journal but no {NODE_FILE}")]
     NoIdentity {
         /// The path of the data directory.

@@ -11,7 +11,7 @@ use super::{convert, json, proto};
 /// Maximum length of the refusal reason that is passed to the sender.
 const REASON_CHARS_MAX: usize = 200;
 
-/// Encodes the hook request for a batch of messages.
+/// Encodes the request that asks the pre-send hook to check a batch of messages.
 pub fn question(questions: &[Question]) -> Bytes {
     json::to_bytes("BeforeSend", &proto::BeforeSend { messages: questions.iter().map(to_hook_message).collect() })
 }

@@ -277,7 +277,8 @@ impl ConversationId {
         ConversationId(Self::SYSTEM << Self::KIND_SHIFT | u128::from(user.0))
     }
 
-    /// Decodes the id. `None` if no constructor could have produced it.
+    /// Decodes the id into the conversation's kind and its group or user ids. `None` if no constructor could have
+    /// produced the id.
     #[inline]
     pub fn name(self) -> Option<ConversationName> {
         let high = (self.0 >> 64) as u64 & (Self::ID_LIMIT - 1);

@@ -21,7 +21,8 @@ pub enum Error {
         /// The operating system's error.
         source: std::io::Error,
     },
-    /// Journal data that is known to have been synced fails verification. This is corruption, and is never truncated.
+    /// Journal data that is known to have been synced fails verification. This is corruption and not an interrupted
+    /// write, so recovery never truncates it away.
     #[error(
         "corruption in {path} at offset {offset}: {what} (shards and entries affected: {affected}); this is \
              not a torn tail and is never truncated; repair: {repair}"
@@ -144,7 +145,7 @@ pub enum Error {
     LeftOut {
         /// The conversation.
         conversation: ConversationId,
-        /// The first record of the range.
+        /// The seq_id of the first record in the range.
         first: SeqId,
         /// The seq_id of the last record in the range.
         last: SeqId,

@@ -118,7 +118,7 @@ pub struct Written {
 }
 
 impl Written {
-    /// The bytes written for one purpose.
+    /// The number of bytes written in the category `part`.
     pub fn bytes(&self, part: Part) -> u64 {
         self.bytes[part as usize].load(Ordering::Relaxed)
     }

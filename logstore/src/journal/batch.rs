@@ -111,7 +111,7 @@ impl Batch {
         self.works.is_empty() || self.block.len() - BLOCK_HEADER_BYTES + bytes <= bytes_max
     }
 
-    /// Adds an operation with its `count` encoded frames.
+    /// Adds a journal operation to the batch. `frames` holds its encoded frames, and `count` is their number.
     pub fn add(&mut self, work: QueuedOperation, frames: &[u8], count: u32) {
         let start = self.block.add_frames(frames, count);
         self.works.push(QueuedOperation { frames: start..start + frames.len() as u32, ..work });

@@ -161,7 +161,7 @@ impl BlockBuilder {
         &self.bytes[offsets.start as usize..offsets.end as usize]
     }
 
-    /// The number of frames.
+    /// The number of frames in the block.
     pub fn count(&self) -> u32 {
         self.frames
     }

@@ -53,7 +53,7 @@ pub enum JournalFileRole {
     Used,
     /// The file is prepared but not yet in use.
     Ready,
-    /// The file's preparation was interrupted. It is removed at startup.
+    /// The journal file was still being prepared for use when the process stopped. It is removed at startup.
     Preparing,
     /// The file has unreadable entries. Its readable entries were copied to a newer file. It is kept for repair until
     /// the unreadable entries are purged from the log.

@@ -6,7 +6,7 @@ use super::Journal;
 use super::state::State;
 use crate::id::{LogIndex, ShardId};
 
-/// Memory that a journal holds.
+/// The amount of memory that a journal is using.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JournalMemory {

@@ -92,7 +92,7 @@ impl Queue {
         works.any(|work| matches!(work.what, OperationKind::Truncate(_) | OperationKind::Purge(_)))
     }
 
-    /// Moves the appends of a shard to the urgent queue.
+    /// Moves a shard's queued appends to the urgent queue, which is written ahead of the ordinary appends.
     fn move_appends_to_urgent_queue(&mut self, shard: ShardId) {
         for batch in std::mem::take(&mut self.appends) {
             for work in batch.works {

@@ -112,7 +112,7 @@ impl Files {
         self.failure.is_none() || self.ready.len() >= reserve
     }
 
-    /// Marks a file as in use.
+    /// Records that the prepared journal file `ready` is now in use.
     pub fn begin(&mut self, ready: ReadyFile) {
         self.used.insert(ready.head.number, ready);
         self.begun_below_peak += 1;

@@ -101,7 +101,7 @@ enum LogContinuity {
     Whole,
     /// The shard's log may have lost entries that came after its last known entry.
     Doubted,
-    /// Entries were lost, so the shard's log ends here.
+    /// Some of the shard's entries were lost, so its recovered log ends before them.
     Cut,
 }
 

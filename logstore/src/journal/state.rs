@@ -51,7 +51,7 @@ pub(crate) struct State {
     pub copies: CopyForwardQueue,
     /// The shards whose latest committed log id has not been written to the journal yet.
     pub uncommitted: Vec<ShardId>,
-    /// Whether a switch to a new file has been requested.
+    /// Whether a switch to a new journal file has been requested.
     pub next_file: bool,
     /// The reason the journal has stopped accepting operations.
     pub stopped: Option<String>,
@@ -191,7 +191,7 @@ impl State {
         }
     }
 
-    /// Whether an entry is synced.
+    /// Whether the log entry of `shard` at `index` has been synced to disk.
     pub fn is_synced(shards: &HashMap<ShardId, ShardState>, shard: ShardId, index: LogIndex) -> bool {
         let location = shards.get(&shard).and_then(|state| state.index.get(index));
         location.is_none_or(|location| location.position().is_some())

@@ -161,7 +161,7 @@ fn shrink<T>(queue: &mut VecDeque<T>) {
     }
 }
 
-/// The memory cost of an entry.
+/// The number of bytes of memory that a log entry counts for in the cache.
 fn entry_memory_bytes(entry: &Entry) -> usize {
     size_of::<Entry>() + entry.payload.len()
 }

@@ -497,7 +497,7 @@ fn write_to_file(to: &ReadyFile, bytes: &[u8], offset: u32, parts: Parts) -> Res
     to.file.write_as(bytes, u64::from(offset), parts).context("write", &file::path(to.head.number))
 }
 
-/// Syncs a file, and adds the sync to the journal's totals.
+/// Syncs a file, and updates the journal's statistics on the number and duration of syncs.
 fn sync_and_record_stats(shared: &Shared, to: &ReadyFile) -> Result<()> {
     shared.syncs.lock().started += 1;
     let took = sync_file(to)?;

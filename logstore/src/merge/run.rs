@@ -42,7 +42,8 @@ pub trait MergeEdit {
         item
     }
 
-    /// Given the newest version of a state row, returns the row to write. The key must not change.
+    /// Lets a merge rewrite a state row. Given the row's newest version, returns the row to write to the merged
+    /// segment. The key must not change.
     fn row(&self, row: DeltaRow) -> DeltaRow {
         row
     }

@@ -22,7 +22,7 @@ pub(super) const VERSION: u32 = 1;
 pub(super) const HEADER_BYTES: usize = 64;
 pub(super) const FOOTER_BYTES: usize = 1024;
 const MAGIC: &[u8; 8] = b"SKEINSEG";
-/// CRC-32/ISO-HDLC, as in the journal.
+/// Identifies the checksum algorithm CRC-32/ISO-HDLC, which the journal also uses.
 const CHECKSUM_CRC32: u32 = 1;
 
 /// The key by which a segment sorts its records and the rows of its per-conversation tables: the conversation's hash

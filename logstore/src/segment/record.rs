@@ -129,7 +129,7 @@ impl SealedBody {
         }
     }
 
-    /// The length in bytes; 0 if removed.
+    /// The length of the record's body in bytes, or 0 if the body was removed.
     pub fn len(&self) -> usize {
         self.kept().map_or(0, Bytes::len)
     }

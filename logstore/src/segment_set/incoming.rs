@@ -66,7 +66,7 @@ impl Arriving {
         &self.info
     }
 
-    /// The number of bytes received.
+    /// The number of bytes of the segment file that have been received so far.
     pub fn held(&self) -> u64 {
         self.held
     }

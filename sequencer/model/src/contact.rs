@@ -65,7 +65,7 @@ impl Friendship {
 pub enum FriendStep {
     /// Sends a friend request with a greeting. If the other user has already sent one, this accepts it.
     Ask(String),
-    /// Accepts the other user's request.
+    /// Accepts the other user's friend request.
     Accept,
     /// Rejects the other user's request.
     Reject,

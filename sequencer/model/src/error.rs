@@ -136,7 +136,7 @@ codes! {
     RateLimited = 402, "rate_limited";
     /// No disk space can be guaranteed for writes. Reads still work.
     NoSpace = 403, "no_space";
-    /// The server is stopping: reconnect.
+    /// The server is stopping, so the client should reconnect.
     Draining = 404, "draining";
     /// The shard did not respond in time. The outcome is unknown: retry with the same id.
     Timeout = 405, "timeout";

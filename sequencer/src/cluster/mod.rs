@@ -45,7 +45,7 @@ pub use change::Change;
 pub use progress::{ChangeProgress, ChangeStage};
 pub use refusal::ChangeRefused;
 
-/// Maximum number of nodes. One more may join as the replacement of another.
+/// Maximum number of nodes in a cluster. One extra node may join beyond this limit if it replaces an existing node.
 pub const NODES_MAX: usize = 9;
 
 /// The health of the cluster's nodes at the time when a membership change is decided.

@@ -39,7 +39,7 @@ pub enum ChangeStage {
     Draining,
     /// The node's replicas are being removed from their shards' Raft groups.
     Retiring,
-    /// The node is in service, and is not undergoing any membership change.
+    /// The node is in service, and is not joining, draining or being removed.
     Active,
     /// The node is drained: it leads no shards and serves no clients.
     Drained,

@@ -17,7 +17,7 @@ pub enum ChangeRefused {
     /// The meta shard has no leader. The change may or may not have been recorded, and is safe to repeat.
     #[error("the cluster map is unavailable: check that a majority of the nodes is up, and try again")]
     Unavailable,
-    /// The cluster never had this node.
+    /// The cluster has never had a node with this id.
     #[error("the cluster has no node {0}")]
     UnknownNode(NodeId),
     /// The node has left the cluster.

@@ -34,7 +34,8 @@ pub(crate) trait Sink: Sized {
     fn bool(&mut self, value: bool) {
         self.u8(u8::from(value));
     }
-    /// Writes a length as a `u32`. A longer list could not fit in a 64 KiB entry.
+    /// Writes a list's length as a `u32`. That is always enough, because a longer list could not fit in a 64 KiB log
+    /// entry.
     fn count(&mut self, len: usize) {
         self.u32(u32::try_from(len).expect("a list in a command has far fewer than 2^32 items"));
     }
@@ -193,7 +194,7 @@ impl<'a> Fields<'a> {
         value.or_else(|what| self.expected(what))
     }
 
-    /// Returns the error that `what` was expected at the current offset.
+    /// Returns a decoding error which says that `what` was expected at the current offset.
     pub fn expected<T>(&self, what: &'static str) -> Result<T, Malformed> {
         Err(Malformed { offset: self.at, what })
     }

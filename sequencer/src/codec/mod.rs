@@ -24,7 +24,7 @@ use crate::Error;
 /// A decoding error: what was expected, and at which offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed {
-    /// Byte offset into the payload.
+    /// The byte offset in the payload at which decoding failed.
     pub offset: usize,
     /// A description of the input expected at that offset.
     pub what: &'static str,

@@ -72,7 +72,7 @@ pub enum People {
     Grant {
         /// The user whose messaging permissions are resent. The command runs on the shard that stores their account.
         user: UserId,
-        /// The other participants of the 1:1s.
+        /// The other user in each of the 1:1 conversations.
         peers: Vec<UserId>,
     },
     /// Records that changes to who may message a user have been propagated to all of that user's 1:1 conversations.

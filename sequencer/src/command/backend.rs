@@ -12,7 +12,7 @@ use logstore::id::{ClientMsgId, UserId};
 
 use crate::codec::{RemainingBytes, layouts};
 
-/// A command of the backend API.
+/// A state machine command that implements part of the API for an application's backend.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum BackendStep {

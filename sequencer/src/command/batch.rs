@@ -269,7 +269,7 @@ struct CommandHeader {
     kind: u8,
     sub: u8,
     len: usize,
-    /// Where the command starts.
+    /// The byte offset at which the command starts in the log entry's payload.
     offset: usize,
 }
 

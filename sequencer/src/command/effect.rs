@@ -53,7 +53,8 @@ pub enum Effect {
     GrantDirect {
         /// The 1:1 conversation.
         conversation: ConversationId,
-        /// The participant whose account is stored on the shard that sent this cross-shard message.
+        /// Of the two users in the 1:1 conversation, the one whose account is stored on the shard that sent this
+        /// cross-shard message.
         home_of: UserId,
         /// Whether the user `home_of` allows the participant with the lower user id to send messages.
         low_may_send: bool,

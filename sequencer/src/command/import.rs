@@ -79,7 +79,7 @@ pub enum Import {
         conversation: ConversationId,
         /// The import that this step belongs to.
         import: ImportId,
-        /// Each message's edits and reactions.
+        /// The edits and reactions to import, for each message that has any.
         messages: Vec<Changed>,
         /// The users who reacted, by message.
         reactors: Vec<(SeqId, Reactor)>,
@@ -98,7 +98,7 @@ pub enum Import {
         last_ordinal: Ordinal,
         /// The time of the conversation's newest record.
         last_time: TimeMs,
-        /// The group's current number of members, or 0 if the conversation is not a group.
+        /// The number of members that the imported group now has, or 0 if the conversation is not a group.
         members: u32,
     },
     /// Aborts an unfinished import. The imported records are removed, and the conversation returns to its earlier

@@ -19,7 +19,7 @@ use crate::{Error, Result};
 pub(crate) trait Application: Send + Sync + 'static {
     /// The shard.
     fn shard(&self) -> ShardId;
-    /// The last entry applied.
+    /// The index of the last log entry that the state machine has applied.
     fn applied(&self) -> LogIndex;
     /// The shard's current segment files.
     fn segments(&self) -> Arc<SegmentSet>;

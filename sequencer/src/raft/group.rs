@@ -39,7 +39,8 @@ pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 pub(crate) const LEASE_MS: u64 = 600;
 /// `LEASE_MS` as a duration.
 pub(super) const LEASE: Duration = Duration::from_millis(LEASE_MS);
-/// Polling interval during startup. openraft's metrics have no event for "applied in this term".
+/// Interval at which startup polls until an entry of the current Raft term has been applied. Polling is needed because
+/// openraft's metrics have no event for that.
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Startup fails if it makes no progress for this long.
 const STARTUP_STALL_TIMEOUT_MS: u64 = 60_000;
@@ -64,7 +65,7 @@ pub(crate) struct Group {
     behind: Arc<CatchUpProgress>,
     /// Receives segments from the leader.
     receiving: SegmentReceiverHandle,
-    /// The acknowledgements received from the other replicas.
+    /// Tracks the log entries that the other replicas have acknowledged to this one.
     memory: Arc<AckTracker>,
     /// Tracks the log entries that this replica acknowledged and has since lost.
     owed: Arc<LostEntries>,

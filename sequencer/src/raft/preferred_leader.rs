@@ -36,7 +36,8 @@ impl PreferredLeader {
         PreferredLeader { was_away: by_itself, ready_since: None }
     }
 
-    /// Records whether the preferred leader is ready. Returns whether to transfer leadership to it now.
+    /// Records whether the shard's preferred leader is ready to lead. Returns whether leadership should be transferred
+    /// to it now.
     pub(super) fn record_readiness(&mut self, is_ready: bool, now: Instant) -> bool {
         if !is_ready {
             *self = PreferredLeader::for_new_leader(true);

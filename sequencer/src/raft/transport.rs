@@ -76,7 +76,7 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    /// The replica `id` of a shard.
+    /// Creates a value that identifies the replica with the given `id` in `shard`.
     pub(crate) const fn new(id: ReplicaId, shard: ShardId) -> Replica {
         Replica { node: id.node(), generation: id.generation(), shard }
     }

@@ -45,7 +45,7 @@ pub(super) struct CopiedText {
     pub(super) source: CopiedTextOrigin,
 }
 
-/// The origin of copied text.
+/// The kind of source from which a piece of text in a record body was copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CopiedTextOrigin {
     /// A quote of the message with this seq_id in the same conversation.

@@ -244,7 +244,7 @@ impl ClusterMap {
 }
 
 impl NodeRecord {
-    /// The id of the node's replica in every shard.
+    /// The id of this node's replicas. It is the same in every shard.
     pub fn replica(&self) -> ReplicaId {
         ReplicaId::new(self.node, self.generation)
     }

@@ -186,7 +186,7 @@ impl UploadsRow {
 pub struct UploadTerms {
     /// Expiry of this upload, in log time.
     pub until: TimeMs,
-    /// Maximum number of unexpired uploads that no message refers to.
+    /// Maximum number of unexpired uploads that a user may have without any message referring to them.
     pub open_max: u32,
     /// Maximum number of bytes that the user may upload per day.
     pub day_bytes_max: u64,

@@ -88,7 +88,7 @@ impl RpcClient {
         way.bulk.call(OPAQUE_REQUEST_PATH, question).await
     }
 
-    /// Makes one election or transfer call and decodes its response.
+    /// Makes one RPC for a Raft election or a leadership transfer, and decodes its response.
     fn call_election_rpc<T: Send + 'static>(
         &self,
         to: Replica,

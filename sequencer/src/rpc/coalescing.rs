@@ -19,8 +19,8 @@ use tokio::net::tcp::OwnedReadHalf;
 use tokio::sync::oneshot;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
-/// Maximum bytes combined into one socket write: enough for a few full log entries. A larger buffer would not make
-/// system calls a smaller share of the cost.
+/// Maximum bytes combined into one socket write: enough for a few full log entries. A larger buffer would not further
+/// reduce the system call overhead.
 const COALESCED_BYTES_MAX: usize = 256 << 10;
 /// How long the last buffered bytes may still be written after the socket is dropped. They may, for example, tell the
 /// peer why its certificate was refused.

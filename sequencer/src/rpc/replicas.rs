@@ -48,7 +48,7 @@ pub(crate) trait ProposalHandler: Send + Sync + 'static {
 }
 
 impl Replicas {
-    /// Creates an empty registry for a cluster node.
+    /// Creates an empty registry of local replicas, for a cluster node that uses `journal`.
     pub(crate) fn with_journal(journal: Journal) -> Replicas {
         Replicas { journal: Some(journal), ..Replicas::default() }
     }

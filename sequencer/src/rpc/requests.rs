@@ -13,7 +13,7 @@ use super::JoinHandler;
 /// The error of a request that arrives before the handler is installed.
 pub(crate) const NODE_IS_STARTING: &str = "the node is starting";
 
-/// A handler that returns a response or a human-readable error.
+/// A handler for requests from other nodes. It returns the response or a human-readable error.
 pub type Answers = dyn Fn(Bytes) -> BoxFuture<'static, Result<Bytes, String>> + Send + Sync;
 
 /// Holds the handlers for requests from other nodes, and from nodes that want to join. Cheap to clone.

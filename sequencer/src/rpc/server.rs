@@ -72,7 +72,7 @@ pub(crate) struct RpcServer {
 }
 
 impl RpcServer {
-    /// Starts serving on `listener`.
+    /// Starts the RPC server, which accepts connections from other nodes on `listener`.
     pub(crate) fn start(
         listener: TcpListener,
         us: Arc<ClusterIdentity>,

@@ -39,7 +39,7 @@ impl CpuTimeCounter {
 
     /// Estimates the CPU time of a frequent async task by sampling.
     pub(crate) async fn measure_task<F: Future>(&self, task: F) -> F::Output {
-        // Never sample the first task, which may be the replay of a whole log.
+        // Never choose the first task for CPU time measurement, because it may be the replay of a whole log.
         let is_measured = self.tasks.fetch_add(1, Ordering::Relaxed) % SAMPLE_INTERVAL == SAMPLE_INTERVAL - 1;
         let mut task = pin!(task);
         poll_fn(|context| match is_measured {

@@ -59,7 +59,7 @@ pub struct SequencerOptions {
     pub node: NodeId,
     /// How many shards a new cluster has.
     pub shards: u16,
-    /// The history id of a new cluster.
+    /// The history id (the id of the data's timeline) to use if a new cluster is created.
     pub history: HistoryId,
     /// Maximum bytes of commands in one entry.
     pub entry_bytes_max: usize,

@@ -57,7 +57,7 @@ pub(crate) struct LocalEffectDelivery {
 }
 
 impl LocalEffectDelivery {
-    /// Sets the list of local shards.
+    /// Sets the local shards to which cross-shard messages are delivered. Call it only once.
     pub(crate) fn set_shards(&self, shards: Vec<Arc<Shard>>) {
         let connected = self.shards.set(shards);
         debug_assert!(connected.is_ok(), "the list of local shards must be set only once");

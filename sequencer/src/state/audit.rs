@@ -19,8 +19,9 @@ const TRIM_INTERVAL: u64 = 1000;
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 impl ShardState {
-    /// Appends an entry, unless the deduplication window shows that it was appended before. An id that is too old for
-    /// the window is accepted, because a duplicate entry is better than a missing one.
+    /// Appends an entry to the audit log, unless the deduplication window shows that it was appended before. An entry
+    /// whose id is too old to be checked against the window is appended anyway, because a duplicate entry is better
+    /// than a missing one.
     pub(super) fn append_audit_entry(
         &mut self,
         request: ClientMsgId,

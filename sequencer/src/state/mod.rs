@@ -182,7 +182,7 @@ impl ShardState {
         self.own.shard
     }
 
-    /// The last entry applied.
+    /// The index of the last log entry that has been applied to this state.
     pub fn applied(&self) -> LogIndex {
         self.applied
     }

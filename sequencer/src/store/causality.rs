@@ -68,8 +68,8 @@ fn compare_outbox_with_inbox(
     let outbox = from.outboxes.get(&target).copied().unwrap_or_default();
     let acknowledged = outbox.first.saturating_sub(1);
     let inbox = to.inboxes.get(&source).copied().unwrap_or_default();
-    // The source shard's outbox gets a higher incarnation number after a rollback, such as a restore. An inbox that has
-    // not seen that number yet counts from zero again.
+    // A shard's outbox gets a higher incarnation number (the epoch of its message numbering) after a rollback, such as
+    // a restore. If the receiving inbox has not seen that number yet, it has applied none of the new epoch's messages.
     let applied = if inbox.incarnation < from.incarnation { 0 } else { inbox.last };
     let last = applied.clamp(acknowledged, acknowledged.saturating_add(outbox.count));
     let expected = InboxRow { incarnation: from.incarnation, last };

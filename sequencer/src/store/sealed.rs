@@ -48,7 +48,7 @@ struct RowSources {
     lost: bool,
 }
 
-/// A page of encoded rows, with the cursor for the next.
+/// One page of a scan of encoded state rows, with the cursor for the next page.
 #[derive(Debug, Default)]
 pub struct RawScanned {
     /// The encoded (key, value) pairs, in ascending key order.

@@ -181,7 +181,8 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         self.unsealed().chain(base.map(|(key, cached)| (key, &cached.row)))
     }
 
-    /// Iterates, in no particular order, over the keys in all layers above the base layer, each with its newest row.
+    /// Iterates, in no particular order, over the rows in all layers above the base layer (which holds the oldest
+    /// data). Each key is returned once, with its newest row.
     pub fn unsealed(&self) -> impl Iterator<Item = (&K, &V)> {
         let layers = move || std::iter::once(&self.current).chain(self.frozen.iter().rev().map(Arc::as_ref));
         let newest = move |depth: usize, key: &K| {

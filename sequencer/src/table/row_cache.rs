@@ -83,8 +83,8 @@ impl ClockEvictor {
             self.has_evicted |= sweep(part, share, &mut going);
             (self.hand, self.owed) = ((self.hand + 1) % rows.parts(), owed);
         }
-        // Reset the count of added rows, which triggers these passes over the cache. An immediate second pass would
-        // lower the priority of rows that nobody has had time to read.
+        // Reset the count of newly cached rows, which is what triggers an eviction pass over the cache. An immediate
+        // second pass would lower the priority of rows that nobody has had time to read.
         self.owed = 0;
     }
 }

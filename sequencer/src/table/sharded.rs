@@ -186,7 +186,7 @@ impl<K: Eq, V> Sharded<K, V> {
         self.parts.iter().map(HashTable::allocation_size).sum()
     }
 
-    /// Bytes of the rows themselves, without what they hold on the heap.
+    /// The bytes that the rows occupy in the table, excluding any heap allocations that they own.
     pub fn row_bytes(&self) -> usize {
         self.parts.iter().map(HashTable::len).sum::<usize>() * size_of::<(K, V)>()
     }

@@ -1,4 +1,4 @@
-//! `skein server`: run a node.
+//! The `skein server` command, which runs a node.
 
 use std::net::SocketAddr;
 

@@ -36,7 +36,7 @@ struct Backlog {
     lines: VecDeque<Vec<u8>>,
     /// Total size of `lines` plus the line that the writer thread is currently writing.
     bytes: usize,
-    /// Lines dropped since the backlog was last empty.
+    /// The number of log lines dropped since the queue of unwritten lines was last empty.
     dropped: u64,
 }
 

@@ -47,7 +47,7 @@ struct Queue {
     requests: usize,
 }
 
-/// The queue for one hook.
+/// The queue of messages that are waiting to be checked by one pre-send hook.
 pub(super) struct HookQueue {
     judge: Arc<dyn Judge>,
     queue: Mutex<Queue>,

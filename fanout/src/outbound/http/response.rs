@@ -1,4 +1,4 @@
-//! A provider's HTTP response, and its default interpretation.
+//! A push provider's HTTP response, and the outcome that it implies by default.
 
 use std::time::{Duration, SystemTime};
 
@@ -41,7 +41,8 @@ impl HttpResponse {
         text.chars().take(EXCERPT_CHARS).map(|letter| if letter.is_control() { ' ' } else { letter }).collect()
     }
 
-    /// The outcome implied by the status code alone.
+    /// The outcome of the push request, judging only by the HTTP status code: accepted, to be retried later, or
+    /// refused.
     pub fn by_status(&self) -> Pushed {
         match self.status.as_u16() {
             200..300 => Pushed::Accepted,

@@ -44,7 +44,7 @@ pub struct Signature {
     pub signatures: String,
 }
 
-/// The shared signing secrets.
+/// The secrets, shared with the receiver, with which outgoing HTTP requests are signed.
 #[derive(Clone)]
 pub struct Secrets(Vec<hmac::Key>);
 

@@ -16,7 +16,7 @@ pub enum ProviderOptions {
     Fcm(FcmOptions),
     /// Any other push service that accepts one HTTP request per notification.
     Http(Box<HttpOptions>),
-    /// The operator's own server.
+    /// A webhook on the operator's own server, which receives the push notifications.
     Webhook(WebhookOptions),
 }
 
@@ -86,7 +86,7 @@ impl Default for FcmOptions {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct HttpOptions {
-    /// GET, POST or PUT.
+    /// The HTTP method of the request: GET, POST or PUT.
     pub method: String,
     /// The URL template. The host must not contain placeholders.
     pub url: String,

@@ -99,7 +99,7 @@ pub trait Outside: Send + Sync {
     /// Encodes the payload for a shard's records.
     fn records(&self, told: &WebhookEvent<'_>, records: &[Record]) -> Bytes;
 
-    /// Encodes the payload for users' presence as of `now`.
+    /// Encodes the webhook payload that reports users' presence (online status) as of `now`.
     fn presences(&self, hook: &str, presences: &[Presence], now: TimeMs) -> Bytes;
 }
 
@@ -182,7 +182,7 @@ impl Hooks {
         hooks
     }
 
-    /// Lists the administrators' hooks, ordered by name.
+    /// Lists the webhooks that administrators have set up, ordered by name.
     pub fn list(&self) -> Vec<Hook> {
         self.all_hooks().into_iter().filter(|hook| hook.bot().is_none()).collect()
     }

@@ -45,7 +45,7 @@ pub(super) struct HookSender {
     name: String,
     wanted: Wanted,
     disabled: DisabledFlag,
-    /// The bot that owns the hook, if any.
+    /// The bot that owns the webhook, or `None` if it is not a bot's webhook.
     listener: Option<BotAccount>,
     receiver: Arc<dyn Post>,
     outside: Arc<dyn Outside>,

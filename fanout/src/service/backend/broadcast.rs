@@ -20,7 +20,8 @@ use crate::{Code, RequestError};
 
 /// How long the job waits after finding nothing to send, or failing to send.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of users per log entry. With the longest text, an entry appends about 140 KiB of records.
+/// The number of users to whom one log entry delivers a broadcast. With the longest allowed text, such an entry appends
+/// about 140 KiB of records.
 const USERS_PER_BATCH: usize = 128;
 
 /// A broadcast and its progress.

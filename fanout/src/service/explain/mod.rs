@@ -49,7 +49,7 @@ pub struct Explanation {
     pub state: MessageState,
     /// The message's header. `None` if the record was trimmed.
     pub head: Option<RecordHead>,
-    /// The name of the sender's account. Empty if it has none.
+    /// The name of the sender's account. Empty if the sender has no account name.
     pub sender_name: String,
     /// The shard that stores the conversation.
     pub shard: ShardId,

@@ -35,7 +35,7 @@ pub struct Found {
     pub conversations: Vec<FoundConversation>,
 }
 
-/// The state of an existing conversation.
+/// The state of a conversation that already exists in the cluster that is being imported into.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundConversation {
     /// The conversation's id.
@@ -55,7 +55,7 @@ impl Imports {
 
     /// Applies import steps, in order within each shard. Returns one result per step.
     pub async fn take(&self, steps: Vec<Import>) -> Vec<Result<(), RequestError>> {
-        // For each step: whether any shard accepted it, or a shard's error.
+        // For each import step: whether any shard accepted it, or the error that a shard returned for it.
         let mut answers: Vec<Result<bool, RequestError>> = vec![Ok(false); steps.len()];
         let shards = self.core.sequencer.shards();
         let mut of_shards: Vec<Vec<(usize, Import)>> = shards.iter().map(|_| Vec::new()).collect();

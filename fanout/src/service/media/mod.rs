@@ -197,8 +197,8 @@ impl Media {
         Ok(false)
     }
 
-    /// Returns the conversations that refer to the media and that the user is or was in. This avoids reading up to a
-    /// thousand messages in other conversations.
+    /// Returns the conversations that refer to the media file and of which the user is or was a member. Checking only
+    /// these avoids reading up to a thousand messages in other conversations.
     async fn referring_conversations_of_user(
         &self,
         user: UserId,

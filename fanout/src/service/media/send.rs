@@ -30,7 +30,8 @@ type MessageWithMedia = (usize, MessageName, Vec<MediaId>);
 #[derive(Default)]
 struct RecordedReferences {
     referring: Vec<MessageWithMedia>,
-    /// Permanent failures, by the message's index in the request.
+    /// The messages whose media references were permanently refused, each as its index in the send request and the
+    /// error.
     refused: Vec<(usize, RequestError)>,
     /// For each conversation, the temporary error that prevented its messages' media references from being recorded.
     failed: HashMap<ConversationId, RequestError>,

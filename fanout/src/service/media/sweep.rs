@@ -23,7 +23,7 @@ use super::{Media, avatar};
 use crate::media_store::UPLOAD_TAKES;
 use crate::{Code, RequestError, extras};
 
-/// Rows fetched per batch.
+/// The number of media rows that garbage collection fetches per batch.
 const BATCH_ROWS: usize = 256;
 /// Time limit of one garbage collection run.
 const SWEEP_DURATION_MAX: Duration = Duration::from_secs(600);

@@ -43,7 +43,7 @@ pub struct ReadersPage {
     pub delivered: u32,
     /// The number of other members who have read the message.
     pub read: u32,
-    /// One page of the matching members, in order of user id.
+    /// One page of the members who match the request, in order of user id.
     pub listed: Vec<UserId>,
     /// The cursor for the next page, or `None` if this is the last one.
     pub next_after: Option<UserId>,

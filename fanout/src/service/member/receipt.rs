@@ -396,7 +396,7 @@ async fn propose(shard: &Shard, moves: Vec<CursorMove>) -> Result<(), ProposalEr
 /// The result of validating a cursor update: `Ok(None)` if the cursor is already at or past that position.
 type CheckResult = Result<Option<CheckedCursorUpdate>, RequestError>;
 
-/// A validated cursor update.
+/// An update of a member's delivered or read position that has passed validation.
 struct CheckedCursorUpdate {
     noted: BufferedCursors,
     /// The member's read position as stored in the replicated state. Notifications about a new delivered position

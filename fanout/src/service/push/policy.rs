@@ -33,7 +33,7 @@ pub(super) struct UserState {
     pub reached: SeqId,
     /// The user's presence across all nodes.
     pub standing: PresenceStatus,
-    /// How long the user has been offline, if they are.
+    /// How many milliseconds the user has been offline. Meaningful only if they are offline.
     pub gone_ms: u64,
     /// The message's age.
     pub age_ms: u64,

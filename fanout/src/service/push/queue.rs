@@ -35,7 +35,7 @@ pub(super) struct PendingPush {
     pub first: LogIndex,
     /// Devices already notified of the newest message.
     pub notified: Vec<PushTarget>,
-    /// Number of failed attempts.
+    /// The number of failed attempts to send this push notification.
     pub tries: u32,
 }
 

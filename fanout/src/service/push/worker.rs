@@ -154,7 +154,7 @@ async fn run_while_leader(shard: Arc<Shard>, pushes: Arc<PushContext>, options: 
     }
 }
 
-/// The worker's state during one period of leadership.
+/// The state of a shard's push notification worker during one period in which this node leads the shard.
 struct LeaderPushWorker<'a> {
     shard: &'a Arc<Shard>,
     pushes: &'a Arc<PushContext>,

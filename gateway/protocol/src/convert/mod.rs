@@ -38,7 +38,7 @@ pub fn request_id(bytes: &Bytes) -> Result<ClientMsgId, RequestError> {
     id16(bytes, "request_id").map(ClientMsgId)
 }
 
-/// An id's bytes on the wire.
+/// Encodes a 128-bit id as the bytes that the protocol sends.
 #[inline]
 pub fn id_bytes(id: u128) -> Bytes {
     Bytes::copy_from_slice(&id.to_be_bytes())

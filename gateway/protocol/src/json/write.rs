@@ -168,7 +168,7 @@ impl ValueType {
     }
 }
 
-/// A borrowed message, possibly nested in another.
+/// A borrowed protobuf message: its encoded bytes and its field layout. It may be nested in another message.
 struct MessageRef<'a> {
     of: &'a MessageLayout,
     bytes: &'a [u8],

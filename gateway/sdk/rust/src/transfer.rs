@@ -205,7 +205,8 @@ fn transport_error(request: &SignedRequest, error: &reqwest::Error) -> Error {
     Error::Unreachable { server, reason }
 }
 
-/// Converts an error response: a typed refusal from a Skein server, or the raw text from another store.
+/// Converts an HTTP error response to an error. It is a typed refusal if the response came from a Skein server, and the
+/// response's raw text if it came from another media store.
 async fn response_error(response: reqwest::Response) -> Error {
     let status = response.status();
     let text = response.text().await.unwrap_or_default();

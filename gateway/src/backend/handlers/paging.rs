@@ -1,4 +1,4 @@
-//! Page sizes, and the encoding of a page of records.
+//! The page sizes of paginated responses, and the encoding of a page of history records.
 
 use bytes::BytesMut;
 use fanout::service::HistoryPage;

@@ -51,7 +51,7 @@ pub(crate) enum Source {
     Relayed,
 }
 
-/// What is known about the client that asks for the list.
+/// What is known about the location of a client that asks for the list of gateways.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClientLocation<'a> {
     pub(crate) address: IpAddr,

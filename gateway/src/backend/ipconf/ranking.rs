@@ -28,7 +28,7 @@ const CROWDED_MARGIN_CONNECTIONS: f64 = 200.0;
 /// all avoid it, at the same time.
 const CROWDED_EXCESS_MAX: f64 = 0.1;
 
-/// A gateway, as seen by one client.
+/// A gateway that could be offered to one client, with the data needed to rank it for that client.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Candidate {
     pub(super) is_healthy: bool,

@@ -17,7 +17,7 @@ const IMBALANCE_MAX: f64 = 0.15;
 
 /// The connections of each gateway, or `None` while it is down.
 type Snapshot = [Option<u64>; GATEWAYS];
-/// Returns the index of the candidate that a client connects to.
+/// A policy for choosing a gateway. It returns the index of the candidate gateway to which a client connects.
 type Policy = fn(&[Candidate], &mut StdRng) -> usize;
 
 struct Simulation {

@@ -100,7 +100,7 @@ pub(crate) struct LiveStream {
     _following: DropGuard,
 }
 
-/// The reason the live stream ended.
+/// The reason why the stream of live deliveries from a core node ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum StreamEnd {
     /// The core node is stopping or drained. It still answers requests that were already sent.
@@ -474,7 +474,7 @@ impl CoreLink {
             Some(news::What::Hint(hint)) => {
                 let operation = u16::try_from(hint.operation).ok().and_then(Operation::from_number);
                 let connections = convert::decode_connection_ids(hint.connections);
-                // An unknown operation comes from a newer core and is ignored.
+                // An unknown operation can only come from a core node that runs a newer release. Ignore it.
                 operation.into_iter().for_each(|known| gateway.push_hint(known, &hint.body, &connections));
             }
             Some(news::What::Close(close)) => {

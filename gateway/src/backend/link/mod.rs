@@ -55,7 +55,7 @@ pub(crate) use request_stream::Unanswered;
 pub(crate) use server::LinkServer;
 pub(crate) use watermarks::Watermarks;
 
-/// Messages of the link, generated from `proto/core.proto`.
+/// The protobuf messages of the link between a gateway and a core node, generated from `proto/core.proto`.
 #[allow(missing_docs, clippy::all)]
 pub(crate) mod proto {
     include!(concat!(env!("OUT_DIR"), "/skein.core.v1.rs"));
@@ -66,7 +66,7 @@ const BATCH_BYTES: usize = 256 << 10;
 /// Maximum size of a gRPC message on the link. It allows a full batch plus one more item, which is either a response of
 /// at most one frame or a list of resumed connections.
 const MESSAGE_BYTES_MAX: usize = 8 << 20;
-/// Flow control window of one stream.
+/// The HTTP/2 flow control window of each stream between a gateway and a core node.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// Flow control window of the HTTP/2 connection. Larger than the windows of its four streams combined, so that no
 /// stream blocks another.

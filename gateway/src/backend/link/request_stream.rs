@@ -93,7 +93,7 @@ enum StreamPhase {
 }
 
 impl RequestStream {
-    /// Queues a request. `reply` receives the result.
+    /// Queues the request `what` for sending to the core node. The callback `reply` receives the result.
     pub(super) fn enqueue_request(&self, what: question::What, reply: ResponseCallback) {
         let mut state = self.state.lock();
         let why = match state.phase {

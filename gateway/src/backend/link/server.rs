@@ -70,7 +70,7 @@ pub(super) struct ServerState {
     node: NodeId,
     links: Mutex<HashMap<u64, Arc<LiveQueue>>>,
     is_stopping: AtomicBool,
-    /// Whether the node is drained. Unlike stopping, this can be undone.
+    /// Whether an operator has drained the node (taken it out of service). Unlike stopping, this can be undone.
     is_drained: AtomicBool,
     answering: AtomicUsize,
 }

@@ -26,8 +26,8 @@ use crate::backend::Caller;
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto};
 
-/// An operation that a single task requests thousands of times is recorded in the audit log only once per this
-/// interval.
+/// Some operations are requested thousands of times as part of a single task. Such an operation is recorded in the
+/// audit log at most once in this interval.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(600);
 /// The name under which the audit log records actions by the admin key and by the tokens that it signs.
 const ADMIN_ACTOR: &str = "admin";

@@ -48,7 +48,7 @@ pub struct Content {
     places: HashMap<String, usize>,
 }
 
-/// A file of an export.
+/// One of the files that make up an export (a snapshot of a node's data).
 pub struct ExportedFile {
     /// The file's path within a data directory.
     pub path: String,

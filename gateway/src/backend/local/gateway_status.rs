@@ -21,7 +21,7 @@ use crate::wire::proto;
 
 /// Prefix of the keys under which gateways are stored in the cluster metadata.
 const GATEWAY_KEY_PREFIX: &str = "gateway/";
-/// An unchanged status is published again after this long.
+/// Interval at which a gateway's status is published again in the cluster metadata, even if it has not changed.
 const REPUBLISH_MS: u64 = 60_000;
 /// A gateway counts as gone after this long without an update, which is three missed updates.
 const GONE_AFTER_MS: u64 = 3 * REPUBLISH_MS;

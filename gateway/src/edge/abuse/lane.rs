@@ -27,7 +27,7 @@ impl AdmissionQueue {
         self.admitted.available_permits() == self.capacity
     }
 
-    /// Waits for a permit to run an operation.
+    /// Waits for one of the permits that limit how many operations run concurrently.
     pub(super) async fn acquire_run_permit(&self) -> Option<SemaphorePermit<'_>> {
         self.running.acquire().await.ok()
     }

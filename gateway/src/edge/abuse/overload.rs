@@ -36,7 +36,7 @@ const READ_COOLDOWN_MAX: Duration = Duration::from_millis(200);
 const READ_WAIT_MAX: Duration = Duration::from_secs(5);
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
-/// A gateway's overload state.
+/// Detects whether a gateway is overloaded, and holds the state needed to shed load.
 pub(crate) struct LoadShedder {
     detector: Mutex<OverloadDetector>,
     turns: Arc<Semaphore>,

@@ -17,7 +17,7 @@ const ENTRIES_MAX: usize = 32_768;
 /// Minimum number of insertions between two scans of the table for expired entries.
 const SWEEP_INTERVAL_MIN: usize = 256;
 
-/// Limiter state that expires.
+/// Rate limiter state that can be dropped once it has expired.
 pub(super) trait Expiring {
     /// Whether the state equals that of a new entry, so that dropping it loses nothing.
     fn has_expired(&self, now: Instant) -> bool;

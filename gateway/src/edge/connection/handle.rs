@@ -76,7 +76,7 @@ pub struct SharedState {
     pub feed: Option<Box<Feed>>,
     /// The client's presence state. It is `None` until the client sends a presence request to a remote core node.
     pub presence: Option<Box<PresenceState>>,
-    /// The client has opted out of receipts.
+    /// Whether the client has asked not to be sent delivery and read receipts.
     pub without_receipts: bool,
     /// Whether an update is scheduled that tells the client the latest seq_ids of its conversations.
     pub heads_scheduled: bool,
@@ -284,7 +284,7 @@ impl Connection {
         self.driver.wake();
     }
 
-    /// Counts a request as in flight until the guard is dropped.
+    /// Counts a request of size `bytes` as in flight on this connection, until the returned guard is dropped.
     pub fn begin(self: &Arc<Self>, bytes: usize) -> InFlight {
         self.requests.fetch_add(1, Ordering::Relaxed);
         self.request_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -359,7 +359,8 @@ impl Connection {
         self.budget.queue_limit_bytes()
     }
 
-    /// Frees the queue's buffer if it is empty.
+    /// Frees the buffer of the connection's output queue if the queue is empty and the buffer is larger than an idle
+    /// connection may keep.
     pub(crate) fn shrink(&self) {
         let mut shared = self.shared.lock();
         if shared.out.is_empty() && shared.out.capacity() > IDLE_BUFFER_BYTES_MAX {

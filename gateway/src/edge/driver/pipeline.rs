@@ -21,7 +21,8 @@ use skein_protocol::limits::EPOCH_CONVERSATIONS_MAX;
 /// number that the client raises to resume sending after a temporary refusal.
 #[derive(Default)]
 pub(super) struct SendPipeline {
-    /// The send epoch in the client's latest request.
+    /// The send epoch in the client's latest request. The client raises this number to resume sending after a temporary
+    /// refusal.
     chosen: u32,
     /// `newest` is the highest send epoch passed to any shard so far. `common` is the epoch of all conversations,
     /// except those that were given their own epoch for a resend.

@@ -106,7 +106,8 @@ impl ReadBuffers {
     fn grow_after_full_read(&mut self) {
         if self.size < BUFFER_BYTES_MAX {
             self.size = (self.size * 4).min(BUFFER_BYTES_MAX);
-            // Drop the spare buffers. They are too small now, and keeping them would leave no room for larger ones.
+            // Drop the spare buffers, which are smaller than the new buffer size. Keeping them would leave no room for
+            // larger spare buffers.
             self.resting.clear();
         }
     }

@@ -36,8 +36,8 @@ pub(super) fn begin(
     match operation {
         Operation::Send => sends.send(caller, header, body),
         Operation::SetInterest => set_interest(gateway, connection, caller, header, &body),
-        // On an open connection, token renewal is handled before this function is called. So this request came over
-        // HTTP.
+        // Only an HTTP request can reach this arm. On an open connection, token renewal is handled before this function
+        // is called.
         Operation::RenewToken => {
             Err(RequestError::new(Code::BadState, "token.renew needs an open connection: an HTTP request has none"))
         }

@@ -36,9 +36,10 @@ enum ConnectionPhase {
 /// How a connection ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
-    /// Send the reason, let the client read the remaining output, then close.
+    /// Send this error to the client as the reason for closing, let the client read the remaining output, then close
+    /// the connection.
     Tell(RequestError),
-    /// Close without a message, because the client is not reading.
+    /// Close the connection without sending an error frame, because the client is not reading.
     Silent(&'static str),
 }
 

@@ -209,7 +209,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
         }
     }
 
-    /// Takes the queued output and handles instructions from other tasks.
+    /// Takes the connection's queued output, and handles the instructions that other tasks have left for the
+    /// connection.
     fn collect(&mut self) -> Option<ConnectionEvent> {
         let orders = self.connection.collect(&mut self.writing);
         if orders.drain && self.machine.begins_draining() {

@@ -123,7 +123,7 @@ impl Readiness {
         self.phase.store(PHASE_SERVING, Ordering::Release);
     }
 
-    /// Marks the node as permanently not ready.
+    /// Marks the node as draining for shutdown. It never reports that it is ready again.
     pub fn drain(&self) {
         self.phase.store(PHASE_DRAINING, Ordering::Release);
     }

@@ -28,7 +28,7 @@ use crate::edge::connection::feed::FollowUp;
 use crate::edge::connection::{Connection, SignedIn};
 use crate::wire::{convert, proto};
 
-/// Clients of a stopping node spread their reconnects over this long.
+/// When a node stops, its clients are told to spread their reconnects over a period of this length.
 const RECONNECT_WITHIN_MS: u64 = 2000;
 /// Maximum number of concurrent catch-ups, each of which can use several MiB. Thousands start together when a shard's
 /// delivery stream is reset or another gateway dies. They queue for a permit, so that live traffic does not wait behind

@@ -107,7 +107,7 @@ impl GatewayMetrics {
         self.messages.fetch_add(records, Ordering::Relaxed);
     }
 
-    /// Messages sent and delivered so far.
+    /// The number of messages sent so far plus the number delivered.
     pub(crate) fn messages(&self) -> u64 {
         self.messages.load(Ordering::Relaxed)
     }

@@ -51,7 +51,7 @@ const ERROR_BYTES_MAX: usize = 1 << 10;
 pub(super) struct JsonRequests {
     /// The bytes received so far of an incomplete JSON message.
     text: Vec<u8>,
-    /// Converted requests that the driver has not read yet.
+    /// The request frames that were converted from JSON, and that the connection's task has not read yet.
     frames: BytesMut,
     permit: Option<LargeFramePermit>,
     awaited_permit: Option<BoxFuture<'static, LargeFramePermit>>,

@@ -124,8 +124,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
             ready!(self.poll_read_socket(cx, &mut chunk))?;
             match self.convert_json_messages_to_frames(json, chunk.filled_mut()) {
                 Ok(0) => {}
-                // Some messages were refused. Yield, so that the connection's task can write the error responses, and
-                // can pause reading if the client does not read them.
+                // Some WebSocket messages were refused. Yield, so that the connection's task can write the error
+                // responses. That task can also pause reading if the client does not read those responses.
                 Ok(_) => {
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
@@ -136,7 +136,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         Poll::Ready(Ok(()))
     }
 
-    /// Passes the text in `bytes` to `json`. Returns the number of messages that were refused.
+    /// Passes the WebSocket text in `bytes` to `json`, which converts JSON requests to frames. Returns the number of
+    /// messages that were refused.
     fn convert_json_messages_to_frames(
         &mut self,
         json: &mut JsonRequests,

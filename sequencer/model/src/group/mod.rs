@@ -59,7 +59,7 @@ pub enum GroupEdited {
     Asked,
     /// Discards these users' pending invitations and join requests. The users are not added to the group.
     Declined(Vec<UserId>),
-    /// Dissolves the group: nobody can write or join. The members are removed afterwards.
+    /// Dissolves the group, so that nobody can write to it or join it. The members are removed afterwards.
     Dissolved,
     /// Sets the lifetime of subsequent messages, in milliseconds. 0 means unlimited. This change is also valid in a 1:1
     /// conversation.
@@ -67,7 +67,7 @@ pub enum GroupEdited {
 }
 
 impl GroupEdited {
-    /// The users that the change refers to.
+    /// The users whom this change to the group names.
     pub fn users(&self) -> &[UserId] {
         match self {
             GroupEdited::Roles { users, .. } | GroupEdited::Invited(users) | GroupEdited::Declined(users) => users,

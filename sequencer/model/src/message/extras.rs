@@ -70,7 +70,7 @@ pub const MENTIONS_MAX: usize = 100;
 pub const MEDIA_MAX: usize = 30;
 
 impl Extras {
-    /// Whether no field is set.
+    /// Whether the message has no extras (metadata such as mentions), that is, whether no field is set.
     #[inline]
     pub fn is_empty(&self) -> bool {
         *self == Extras::default()
@@ -107,7 +107,8 @@ pub fn join(extras: &[u8], content: &[u8]) -> Bytes {
     body.freeze()
 }
 
-/// Splits a stored body into extras and content. A body with a malformed prefix is treated as all content.
+/// Splits a stored message body into its extras (a prefix with metadata such as mentions) and its content. If the
+/// prefix is malformed, the whole body is treated as content.
 #[inline]
 pub fn split(kind: RecordKind, body: &[u8]) -> (&[u8], &[u8]) {
     let parts = if kind.has_extras() { try_split_extras_and_content(body) } else { None };

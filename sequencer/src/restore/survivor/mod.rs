@@ -63,7 +63,8 @@ pub struct LogEnd {
     pub voters: BTreeSet<NodeId>,
 }
 
-/// Rehearses a recovery in memory, and reports its result. Nothing is written to `disk`.
+/// Does a dry run, in memory, of recovering a cluster from this one surviving node, and reports the result. Nothing is
+/// written to `disk`.
 pub fn inspect(disk: &Arc<dyn Disk>) -> Result<SurvivorReport> {
     let disk = logstore::io::scratch(disk.clone());
     let (logs, damage) = flush_shard_logs_to_segments(&disk)?;

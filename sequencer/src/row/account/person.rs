@@ -110,7 +110,8 @@ impl Contact {
     /// Maximum tag length: a word or two. A full set of tags adds about as much to a contact as an alias does.
     pub const TAG_BYTES_MAX: usize = 32;
 
-    /// Whether this is a valid tag list: within the limit and strictly ascending.
+    /// Whether `tags` is a valid list of contact tags: within the limit on their number, and in strictly ascending
+    /// order.
     pub fn are_tags(tags: &[String]) -> bool {
         tags.len() <= Self::TAGS_MAX && tags.is_sorted_by(|one, next| one < next)
     }

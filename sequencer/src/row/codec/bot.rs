@@ -5,7 +5,7 @@ use logstore::id::UserId;
 use crate::codec::{Fields, ListItem, Malformed, Sink, layout};
 use crate::row::{Bot, BotKey, Bots};
 
-/// Tags for an account that owns bots and for one that is a bot.
+/// The encoding tags that mark an account as an owner of bots, or as a bot.
 const TAG_OWNS_BOTS: u8 = 1;
 const TAG_IS_BOT: u8 = 2;
 

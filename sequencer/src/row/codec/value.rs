@@ -43,7 +43,7 @@ pub(crate) trait StateRow: Sized {
     /// Writes the fields that version 2 of the row's encoding added.
     fn put_version_2_fields(&self, _out: &mut BytesMut) {}
 
-    /// Reads what `put_version_2_fields` writes.
+    /// Decodes the fields that were added in version 2 of the encoding. The inverse of `put_version_2_fields`.
     fn read_version_2_fields(&mut self, f: &mut Fields<'_>) -> Result<(), Malformed> {
         f.expected("row version 1, the only version of this kind of row")
     }
@@ -56,7 +56,7 @@ pub(crate) trait StateRow: Sized {
     /// Writes the progress of the row's import. The default implementation writes nothing.
     fn put_import(&self, _out: &mut BytesMut) {}
 
-    /// Reads what `put_import` writes.
+    /// Decodes the import-related fields that `put_import` encodes.
     fn read_import(&mut self, f: &mut Fields<'_>) -> Result<(), Malformed> {
         f.expected("a known row version")
     }

@@ -48,7 +48,7 @@ pub struct MemberRow {
     pub intervals: SmallVec<[Interval; 1]>,
     /// Records before this seq_id are hidden from the member, even within their membership intervals.
     pub visible_from: SeqId,
-    /// The member's role while they are a member.
+    /// The user's role in the group. It applies only while they are a member.
     pub role: Role,
     /// The seq_id up to which messages were delivered to the member.
     pub delivered: SeqId,

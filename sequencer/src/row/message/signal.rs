@@ -29,7 +29,7 @@ pub enum News {
     NotLetIn,
     /// Someone whom the user invited has joined the group.
     InvitationAccepted,
-    /// Someone whom the user invited has declined.
+    /// Someone whom the user invited to a group has declined the invitation.
     InvitationDeclined,
     /// The user's request to join a group was accepted.
     LetIn,
@@ -53,7 +53,8 @@ impl News {
         News::LetIn,
     ];
 
-    /// The kind's number in record bodies and in the client protocol, starting at 1.
+    /// The number that identifies this kind of notification in record bodies and in the client protocol. Numbers start
+    /// at 1.
     pub fn number(self) -> u8 {
         self as u8 + 1
     }

@@ -14,8 +14,8 @@ pub struct OwnRow {
     pub shard: ShardId,
     /// The id of the cluster's data timeline, which a restore changes. `None` until the `Init` command is applied.
     pub history: Option<HistoryId>,
-    /// The epoch of the sequence numbers on the shard's outgoing cross-shard messages, starting at 1. It is 0 until the
-    /// `Init` command is applied.
+    /// The shard's incarnation number. The sequence numbers of its messages to other shards restart whenever this
+    /// number changes. It is 0 until the `Init` command is applied, and then starts at 1.
     pub incarnation: u64,
     /// The version of `table`, which assigns hash buckets to shards.
     pub table_epoch: u64,
@@ -37,7 +37,7 @@ pub struct OwnRow {
     pub erasures: Erasures,
     /// Counts of the old messages removed (trimmed) on this shard. The retention job uses them for its daily limit.
     pub trimmed: Trimmed,
-    /// The multi-command operations in progress.
+    /// The operations that take several commands and have started but not yet finished.
     pub unfinished: Unfinished,
     /// The storage format version (level) that the shard uses.
     pub level: Level,

@@ -15,7 +15,7 @@ use crate::codec::Malformed;
 use crate::codec::field::{Fields, Sink};
 
 const VERSION: u8 = 1;
-/// Encoded length of a proposal without its payload.
+/// The encoded length of a forwarded proposal's header, that is, of everything except its payload.
 const PROPOSAL_HEADER_LEN: usize = 14;
 
 /// A proposal forwarded to a shard's leader.

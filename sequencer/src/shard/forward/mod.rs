@@ -517,7 +517,7 @@ impl Forwarder {
         async move { leader.remote_response(to, answered, count).await }.boxed()
     }
 
-    /// The node to forward to, if the leader is not this one.
+    /// The shard's presumed leader, to which requests are forwarded, if that is another node.
     fn remote_leader(&self) -> Option<PresumedLeader> {
         let leader = self.leader.group.leader().filter(|leader| *leader != self.leader.group.node())?;
         Some(self.leader.elsewhere.node_to_ask(leader))

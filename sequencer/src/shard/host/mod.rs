@@ -176,7 +176,7 @@ impl Sequencer {
         self.damage.as_deref().unwrap_or_default()
     }
 
-    /// All shards here, by id.
+    /// All shards on this node, in order of shard id.
     pub fn shards(&self) -> &[Arc<Shard>] {
         &self.shards
     }

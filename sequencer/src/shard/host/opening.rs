@@ -42,7 +42,7 @@ const ROW_CACHE_TO_PAGE_CACHE_RATIO: usize = 8;
 /// While startup waits for one shard, it checks at this interval whether other shards have recovered.
 const RECOVERY_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The other nodes on which the shards have replicas.
+/// Describes the other nodes that hold replicas of this node's shards, and how to communicate with them.
 pub(crate) struct RemoteReplicas {
     /// The voters of every shard in a new cluster. Empty for a standalone node.
     pub(crate) voters: Vec<NodeId>,

@@ -112,8 +112,8 @@ impl Snapshotter {
     /// Makes one snapshot attempt: commits on each shard a `Seal` command, which moves its entries to a segment file.
     async fn seal_all(&self, every_shard: bool) -> Result<Vec<ShardSnapshot>> {
         let _one_at_a_time = self.one_at_a_time.lock().await;
-        // Let lagging replicas catch up first, so that they do not use up the short time for which message delivery
-        // between shards is paused.
+        // Let lagging replicas catch up before message delivery between shards is paused for the snapshot. The pause is
+        // short, and catching up during it could use all of that time.
         self.catch_up().await?;
         self.broadcast_effect_pause(Hold::Begin(self.node)).await;
         let sealed = async {

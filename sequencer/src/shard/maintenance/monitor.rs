@@ -29,8 +29,8 @@ pub(super) struct DiskHealth {
 }
 
 impl Maintenance {
-    /// Starts the health monitor and the scrubber. No-op commands are committed on the shard `probed` to measure a slow
-    /// disk that is idle.
+    /// Starts the health monitor and the scrubber (the background check for corrupt files). If a slow disk is idle, the
+    /// monitor measures it by committing no-op commands on the shard `probed`.
     pub(crate) fn start(self: &Arc<Self>, probed: Weak<Shard>, replicas: Replicas) {
         super::repair::register_counters();
         let monitor = DiskHealthMonitor { syncs: SyncTimes::default(), probed, replicas };

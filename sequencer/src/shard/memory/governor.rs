@@ -105,7 +105,7 @@ impl MemoryGovernor {
         MemoryGovernor { policy, shards, journal, blocks, usage, proposals, measured_at: now, refused_at: None }
     }
 
-    /// Runs until all shards have stopped.
+    /// Runs the task that enforces the memory budget, until all shards have stopped.
     pub(super) async fn run(mut self) {
         let Some(first) = self.shards.first().map(|watched| watched.shard.clone()) else { return };
         loop {

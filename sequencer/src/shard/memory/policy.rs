@@ -13,7 +13,8 @@ use super::{CacheLimit, MemoryBudget, MemoryUsage, Pressure};
 
 /// Time between measurements of memory use.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(250);
-/// Time between measurements while memory use grows fast. At 400,000 messages a second, 3 MB arrive in this time.
+/// Interval between measurements of memory use while it is growing fast. At 400,000 messages a second, 3 MB arrive in
+/// one interval.
 const BURST_MEASURE_INTERVAL: Duration = Duration::from_millis(50);
 /// Minimum size of a shard's buffer of recently applied entries. It holds a few entries of the maximum size, so that
 /// entries are not evicted before they are dispatched to clients.
@@ -102,8 +103,8 @@ impl MemoryPolicy {
         self.adjust_bytes_withheld_from_caches(resident);
         let MemoryBudget { tail, journal_cache, block_cache, .. } = self.budget;
         let unevictable_max = self.unevictable_bytes_max(resident);
-        // Hysteresis: refusals stop at a slightly lower usage than the one at which they start, so that they do not
-        // flap.
+        // Hysteresis: the node stops refusing messages at a slightly lower memory usage than the one at which it
+        // starts, so that it does not switch back and forth.
         self.refusing = usage.unevictable_bytes() > unevictable_max / 14 * if self.refusing { 13 } else { 14 };
         let is_short = usage.unevictable_bytes() > unevictable_max / 7 * 5;
 
@@ -133,9 +134,9 @@ impl MemoryPolicy {
         MemoryDecision { pressure, tail_bytes, journal_cache_bytes, block_cache_bytes, seals }
     }
 
-    /// The limit on memory that cannot be evicted, above which messages are refused. It falls linearly from seven
-    /// eighths of the shared memory to one eighth, as the resident size rises from `resident_bytes_max` to
-    /// `resident_bytes_critical`.
+    /// Returns the limit on memory that cannot be evicted. Above this limit, messages are refused. As the process's
+    /// resident size rises from `resident_bytes_max` to `resident_bytes_critical`, the limit falls linearly from seven
+    /// eighths to one eighth of the memory that the shards share.
     fn unevictable_bytes_max(&self, resident: Option<u64>) -> u64 {
         let MemoryBudget { shared_bytes, resident_bytes_max, resident_bytes_critical, .. } = self.budget;
         let (highest, lowest) = (shared_bytes / 8 * 7, shared_bytes / 8);

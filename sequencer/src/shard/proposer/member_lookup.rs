@@ -32,8 +32,8 @@ pub(super) enum MemberLookupResult {
 /// The member lookups of one proposer.
 #[derive(Default)]
 pub(super) struct MemberLookups {
-    /// Lookups in progress (`None`) and results not yet collected. One queued command waits for each lookup, so their
-    /// number is bounded.
+    /// The lookups in progress (value `None`), and the results that have not been collected yet. The map's size is
+    /// bounded, because each lookup belongs to one queued command.
     reads: HashMap<IdempotencyKey, Option<std::result::Result<MemberLookupResult, ProposalError>>>,
 }
 

@@ -117,8 +117,8 @@ impl PendingProposal {
         (ticket, work)
     }
 
-    /// Returns the ticket that collects the outcomes of this proposal's commands in the log entry being built. Call it
-    /// once all commands have been processed.
+    /// Returns the ticket (reply handle) that collects the outcomes of this proposal's commands in the log entry being
+    /// built. Call it once all of the proposal's commands have been processed.
     pub(super) fn finish(self) -> Option<ReplyTicket> {
         debug_assert_eq!(self.at, self.commands.len());
         match self.results {

@@ -46,7 +46,8 @@ pub(crate) struct Pipelines {
     conversations: HashMap<ConnectionId, Vec<ConversationId>>,
 }
 
-/// The send order state of one connection's messages to one conversation.
+/// Tracks one connection's messages to one conversation, so that they are proposed in the order in which they were
+/// sent.
 #[derive(Clone, Copy, Debug)]
 struct PipelineState {
     epoch: u32,

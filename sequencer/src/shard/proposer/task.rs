@@ -455,8 +455,8 @@ fn is_client_command(command: &Command) -> bool {
     !frees_room && !matches!(command, AckEffects { .. } | Effects { .. } | Init { .. } | Command::Level(_) | Probe)
 }
 
-/// The connection that sent a pipelined command. All non-pipelined commands share one connection id, and so wait in one
-/// queue.
+/// Returns the connection that sent a pipelined command (one with a position in its connection's send order). All other
+/// commands share one connection id, and so wait in one queue.
 fn connection_of(slot: Option<PipelineSlot>) -> ConnectionId {
     slot.map_or(ConnectionId(0), |slot| slot.connection)
 }

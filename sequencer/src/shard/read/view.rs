@@ -76,7 +76,8 @@ impl ShardCore {
         Err(Error::Restless { shard: self.shard() })
     }
 
-    /// Loads the missing state rows from disk on a blocking thread.
+    /// Loads the state rows listed in `missing` from disk, on a blocking thread. Returns `brought`, the rows loaded so
+    /// far, with the new rows added.
     async fn load_missing_rows(&self, mut brought: Brought, missing: Missing) -> Result<Brought> {
         metrics::counter!("skein_state_looks_below_memory_total").increment(1);
         let (shard, source) = (self.shard(), self.prefetcher().source().clone());

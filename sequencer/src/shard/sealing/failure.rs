@@ -16,7 +16,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 /// because space can be freed.
 const TRANSIENT_ATTEMPTS_MAX: u32 = 5;
 
-/// The severity of an error.
+/// How serious an error in writing a segment file is, which determines whether the write can be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Severity {
     /// Fatal: data may be lost even if the next sync succeeds, so the node stops.

@@ -99,8 +99,8 @@ pub(crate) struct Sealing {
     published: Notify,
     dropping: Mutex<RemovedDataCleanupProgress>,
     erasure: ErasureProgress,
-    /// Callers waiting for the segment set, each with the number of the `Seal` command whose segment file must be
-    /// published first.
+    /// The callers that are waiting for the shard's set of segment files. Each is paired with the number of a `Seal`
+    /// command, and is answered once that command's segment file has been published.
     wanted: Mutex<Vec<(u64, oneshot::Sender<Arc<SegmentSet>>)>>,
 }
 

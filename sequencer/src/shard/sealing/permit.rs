@@ -46,8 +46,8 @@ impl BuildPermits {
         Some(BuildPermit { _permit: self.turns.clone().acquire_owned().await.ok()? })
     }
 
-    /// Waits for the permit to build a segment, on behalf of a merge. The merge later gives way to other tasks that ask
-    /// for the permit.
+    /// Waits until a merge of segments can take the permit to build a segment. The merge must later give the permit up
+    /// temporarily when other tasks ask for it.
     pub(super) async fn acquire_preemptible_permit(&self) -> Option<YieldingPermit> {
         let merge = self.merges.clone().acquire_owned().await.ok()?;
         let permit = self.turns.clone().acquire_owned().await.ok()?;

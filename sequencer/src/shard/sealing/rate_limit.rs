@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 /// sleep after each one.
 const BURST_ALLOWANCE: Duration = Duration::from_millis(50);
 
-/// A byte rate limiter.
+/// Limits the number of bytes written per second.
 pub(crate) struct RateLimiter {
     bytes_per_second: u64,
     /// The time at which writing would finish if all bytes so far were written at exactly the configured rate.

@@ -70,7 +70,7 @@ pub(crate) async fn run(shard: Arc<Shard>, options: SealingOptions) {
     }
 }
 
-/// Reports the failure, then waits for the backoff or until a retry is requested.
+/// Reports a failure to write a segment file. Then waits until the backoff delay has passed or a retry is requested.
 async fn back_off(shard: &Shard, sealing: &Sealing, error: &Error) {
     let id = shard.id().0;
     let (trouble, rest) = sealing.record_failure(error);

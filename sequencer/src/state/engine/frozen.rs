@@ -33,7 +33,8 @@ const DEFAULT_UNMERGED_FROZEN_LAYERS: u64 = 1;
 #[derive(Debug)]
 pub(in crate::state) struct NonTableStateSnapshot {
     row: ShardRow,
-    /// For each changed outbox of messages to another shard, its header as of the previous flush to a segment.
+    /// For each outbox (queue of messages to another shard) that has changed, the header that it had at the previous
+    /// flush to a segment file.
     outboxes_before: Vec<(ShardId, OutboxHead)>,
     figures: Figures,
     facts: ClusterMetadata,

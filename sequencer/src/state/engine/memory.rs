@@ -186,7 +186,7 @@ impl ShardState {
         }
     }
 
-    /// Unpins the row loaded for a key. It stays cached while there is room.
+    /// Allows the state row that was loaded for `key` to be evicted again. It stays cached while there is room.
     pub fn unload(&mut self, key: &Key) {
         match key {
             Key::Conversation(id) => self.conversations.unload(id),
@@ -205,9 +205,9 @@ impl ShardState {
         }
     }
 
-    /// `brought` holds rows that were just read from disk. Caches those that every sign-in, subscription and list
-    /// request needs, as far as the cache has room. Does nothing if newer versions of the rows may have been evicted
-    /// since the read.
+    /// `brought` holds state rows that were just read from disk. This method caches those of them that every sign-in,
+    /// subscription and list request needs, as far as the cache has room. It does nothing if newer versions of the rows
+    /// may have been evicted since the read.
     pub(crate) fn cache_loaded_rows(&mut self, brought: Brought) {
         if brought.as_of < self.released {
             return;

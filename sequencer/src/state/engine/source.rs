@@ -40,7 +40,7 @@ pub struct Scanned {
     pub next_after: Option<Bytes>,
 }
 
-/// A source of stored state rows that has none, for a shard without segment files.
+/// An empty source of stored state rows, for a shard that has no segment files.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NothingSealed;
 

@@ -198,7 +198,8 @@ impl<'a> StateView<'a> {
         }
     }
 
-    /// A user's relation to a peer, if this shard stores the user's account.
+    /// The state that `user` keeps about their 1:1 conversation with `peer`, if this shard stores the account of
+    /// `user`.
     pub fn relation(&self, user: UserId, peer: UserId) -> Option<&'a RelationRow> {
         match self.state.relations.near(&(user, peer)) {
             Some(row) => row,
@@ -257,7 +258,7 @@ impl<'a> StateView<'a> {
         }
     }
 
-    /// A user's upload usage, if this shard stores the user's account.
+    /// The row that tracks how much of their upload quota a user has used, if this shard stores the user's account.
     pub fn uploads(&self, user: UserId) -> Option<&'a UploadsRow> {
         match self.state.uploads.near(&user) {
             Some(row) => row,

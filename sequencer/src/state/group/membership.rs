@@ -149,7 +149,8 @@ impl ShardState {
         if leaves || (may_change && !contradicts) { Ok(()) } else { Err(Refusal::NotAllowed) }
     }
 
-    /// Checks a change by the system user, who may add anyone, and remove anyone but the owner.
+    /// Checks that the system user may make this membership change. The system user may add anyone, and may remove
+    /// anyone but the group's owner.
     fn authorise_system_change(&self, change: &GroupChange) -> Result<(), Refusal> {
         let group = self.conversation(change.group).and_then(|row| row.group.as_ref());
         let owner = group.filter(|group| group.member_count > 0).ok_or(Refusal::NoSuchConversation)?.owner;

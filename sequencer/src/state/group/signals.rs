@@ -91,7 +91,8 @@ pub(in crate::state) fn signals_for_edit(
     told
 }
 
-/// The notifications for a membership change: to the inviters of new members, and to new members who had asked to join.
+/// The notifications that a membership change causes. They go to the users who invited the new members, and to new
+/// members who had asked to join.
 pub(in crate::state) fn signals_for_change(
     settings: Option<&GroupSettings>,
     joined: &[UserId],

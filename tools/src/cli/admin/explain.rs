@@ -144,7 +144,8 @@ fn user_label(user: u64, name: &str) -> String {
     }
 }
 
-/// A recipient's row, followed by one more row for each finding after the first.
+/// Builds the output rows for one recipient of the message. The first row includes the first finding, and each further
+/// finding gets its own row.
 fn recipient_rows(recipient: &proto::MessageRecipient) -> Vec<RecipientRow> {
     let yes_or_no = |flag: bool| String::from(if flag { "yes" } else { "no" });
     let [sees, delivered, read, pushed] =

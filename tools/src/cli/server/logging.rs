@@ -20,7 +20,7 @@ use crate::common::stdio;
 pub struct LogLevel(reload::Handle<EnvFilter, Registry>);
 
 impl LogLevel {
-    /// Applies a value of `log.level`.
+    /// Changes the log filter to `level`, a value of the `log.level` setting.
     pub fn set(&self, level: &str) -> anyhow::Result<()> {
         Ok(self.0.reload(build_log_filter(level)?)?)
     }

@@ -38,7 +38,7 @@ pub struct Identity {
     device: String,
 }
 
-/// A saved profile and its store.
+/// A saved sign-in profile, and the store in which it is saved.
 #[derive(Clone)]
 pub struct SavedProfile {
     /// The profile store.

@@ -308,7 +308,7 @@ impl Names {
         self.fetch_ids(connection, records.iter().flat_map(Names::users_in).collect()).await
     }
 
-    /// Lists the users whose names a record's row contains.
+    /// Lists the users who are named in the output row that shows `record`.
     pub fn users_in(record: &Record) -> Vec<UserId> {
         let mut ids = vec![displayed_sender(record)];
         ids.extend(record.extras.mentions.iter().copied().map(UserId));

@@ -174,7 +174,7 @@ async fn build_message_extras(args: &Args, connection: &Connection) -> Result<Ex
     })
 }
 
-/// Counts of refused and total messages.
+/// The total number of messages, and how many of them the server refused.
 #[derive(Clone, Copy, Default)]
 struct SendCounts {
     refused: u64,

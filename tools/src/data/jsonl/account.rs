@@ -91,7 +91,7 @@ impl Name {
         Name { name, user: Number(row.user.0), request: Hex(row.request.0), claimed_ms: row.claimed.0 }
     }
 
-    /// Converts this line to a name row.
+    /// Converts this export line to the state row that reserves the account name.
     pub fn row(&self) -> NameRow {
         let (user, request) = (UserId(self.user.0), ClientMsgId(self.request.0));
         NameRow { user, request, confirmed: true, claimed: TimeMs(self.claimed_ms) }

@@ -40,7 +40,8 @@ pub struct Conversation {
     pub settings: Option<Settings>,
 }
 
-/// A conversation's trimmed and recalled records, retention policy and related state.
+/// The export form of a conversation's retention state: which records were trimmed or recalled, its retention policy,
+/// and related data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Keep {

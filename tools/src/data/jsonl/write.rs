@@ -38,7 +38,7 @@ pub enum Selection {
 pub struct Written {
     /// The counts and checksum written in the export's last line.
     pub end: End,
-    /// Bytes of all lines.
+    /// The total size in bytes of all lines of the export.
     pub bytes: u64,
 }
 
@@ -280,7 +280,7 @@ pub(super) fn scan_state_table(
     }))
 }
 
-/// Writes export lines while counting and hashing them.
+/// Writes the lines of an export, and keeps their count and a running hash.
 struct HashingLineWriter<'a, W> {
     out: &'a mut W,
     hasher: blake3::Hasher,

@@ -66,7 +66,7 @@ pub struct Args {
 /// Latency and CPU cost of one attach (connect and catch up) in one phase of the benchmark.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 struct AttachCost {
-    /// Latency from connect to caught up.
+    /// The latency from connecting until the client has caught up on everything that it missed.
     took_ms: Percentiles,
     /// Gateway CPU per attach, in microseconds.
     gateway_us: f64,

@@ -35,7 +35,8 @@ const QUIET_NODE_SETTINGS: [Setting; 4] = [
 /// idle.
 const IDLE_PERIOD: Duration = Duration::from_secs(2);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Target for the p99 latency of the node with background work, divided by that of the node without.
+/// Target for the ratio of two p99 latencies: that of the node with background work, divided by that of the node
+/// without background work.
 const TARGET_P99_RATIO: f64 = 1.30;
 
 /// Arguments of `skein bench background`.

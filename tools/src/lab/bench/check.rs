@@ -64,7 +64,8 @@ impl Checker {
         self.seen[conversation].seq_id
     }
 
-    /// Whether all acknowledged messages were received. `acked` has each conversation's count and highest seq_id.
+    /// Whether all acknowledged messages were received. For each conversation, `acked` holds the number of acknowledged
+    /// messages and their highest seq_id.
     pub fn has_all(&self, acked: &[(u64, u64)]) -> bool {
         self.seen.iter().zip(acked).all(|(seen, &(count, seq_id))| seen.received >= count && seen.seq_id >= seq_id)
     }

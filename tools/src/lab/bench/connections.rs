@@ -76,7 +76,7 @@ struct Report {
     /// serves TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     attaches_per_cpu_s_tls: Option<f64>,
-    /// Samples of (connections, resident bytes).
+    /// Samples of memory use, as (number of connections, resident memory in bytes).
     resident: Vec<(u64, u64)>,
     #[serde(skip_serializing_if = "Option::is_none")]
     resident_tls: Option<Vec<(u64, u64)>>,

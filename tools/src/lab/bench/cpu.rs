@@ -41,7 +41,7 @@ impl Cpu {
         self.0.values().sum()
     }
 
-    /// Returns microseconds per message for each kind of thread, given `count` messages.
+    /// Returns the CPU time per message, in microseconds, for each kind of thread. `count` is the number of messages.
     pub fn us_each(&self, count: u64) -> BTreeMap<String, f64> {
         let each = |seconds: f64| if count == 0 { 0.0 } else { seconds * 1e6 / count as f64 };
         self.0
@@ -81,7 +81,8 @@ impl StealTime {
 
 /// Returns the CPU seconds in a `/proc` `stat` line, whose fields 14 and 15 are user and system time in ticks.
 fn parse_cpu_seconds(stat: &str) -> f64 {
-    // The second field, the name, may hold spaces; it ends with the last parenthesis.
+    // The second field of the `stat` file is the thread's name, which may contain spaces. It ends at the last closing
+    // parenthesis.
     let Some((_, rest)) = stat.rsplit_once(')') else { return 0.0 };
     let ticks: f64 = rest.split_whitespace().skip(11).take(2).filter_map(|field| field.parse::<f64>().ok()).sum();
     ticks / rustix::param::clock_ticks_per_second() as f64

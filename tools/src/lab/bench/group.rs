@@ -43,7 +43,7 @@ impl Group {
         Group::create_of(target, "member", members).await
     }
 
-    /// Like `create`, but the members' account names contain the label `called`.
+    /// Like `create`, but each member's account name includes a label, given in the parameter `called`.
     pub async fn create_of(target: &Target, called: &str, members: usize) -> Result<Group, Failure> {
         let names: Vec<String> = (0..=members).map(|n| format!("bench-{called}-{n}")).collect();
         let (server, mut accounts) = accounts::prepare(&target.admin, &target.globals, &names).await?;

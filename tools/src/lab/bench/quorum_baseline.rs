@@ -275,7 +275,7 @@ impl PrewrittenFile {
         Ok(PrewrittenFile { file, at: 0, synced: Latency::new() })
     }
 
-    /// Writes at the next page boundary and syncs.
+    /// Writes `bytes` at the file's next page boundary, and syncs the file.
     fn write_and_sync(&mut self, bytes: &[u8]) -> io::Result<()> {
         if self.at + WRITE_BYTES_MAX as u64 > FILE_BYTES {
             self.at = 0;

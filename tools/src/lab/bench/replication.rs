@@ -69,7 +69,7 @@ struct ReplicationReport {
     cluster: Report,
     /// The cluster's throughput divided by that of a single standalone node.
     of_alone: f64,
-    /// Results of the cluster with one message per frame, at a fixed rate.
+    /// The cluster's results in the run that sends one message per frame, at a fixed rate.
     single: Report,
     /// Results of a single node with one message per frame, at a fixed rate.
     single_alone: Report,

@@ -43,7 +43,7 @@ pub struct SideLoadReport {
     pub beside_ms: Percentiles,
     /// p99 during the workload, divided by p99 without it.
     pub ratio: f64,
-    /// Number of faults that the checker found.
+    /// The number of delivery errors that the checker of received messages found.
     pub faults: u64,
 }
 

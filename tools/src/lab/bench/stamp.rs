@@ -33,7 +33,7 @@ impl Stamp {
         uuid_v7(unix_ms, high as u16, (low << SEND_TIME_BITS | due) << 2)
     }
 
-    /// Decodes the stamp from a message id.
+    /// Decodes the stamp that the benchmark embedded in a message id, which includes the scheduled send time.
     pub fn of_id(id: &Id) -> Stamp {
         let bits = u128::from_be_bytes(*id);
         let (high, low) = ((bits >> 64) as u32 & 0xfff, (bits >> SEND_TIME_BITS) as u32 & 0xfff);

@@ -91,7 +91,7 @@ impl Target {
         }
     }
 
-    /// Targets a local cluster, without taking ownership of it.
+    /// Creates a benchmark target that refers to a local cluster, without taking ownership of the cluster.
     pub fn of_all(globals: &Globals, cluster: &LocalCluster) -> Target {
         let nodes = &cluster.nodes;
         Target {
@@ -118,7 +118,8 @@ impl Target {
 }
 
 impl TargetArgs {
-    /// Builds the arguments for new nodes. The user's settings come last, so they take precedence.
+    /// Builds the `--set` arguments for the nodes that the benchmark starts. The settings from the user's command line
+    /// come after `settings`, so they take precedence.
     pub fn arguments(&self, settings: &[String]) -> Vec<String> {
         settings.iter().chain(&self.settings).flat_map(|one| ["--set".to_owned(), one.clone()]).collect()
     }

@@ -1,4 +1,4 @@
-//! The table of a dev cluster's processes.
+//! The table that lists the processes of a local development cluster.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ pub struct Row {
     pub node: Option<u64>,
     pub clients: String,
     pub http: String,
-    /// The listen address for other nodes, or `None` for a gateway.
+    /// The address on which the process listens for other nodes, or `None` if the process is a gateway.
     pub peers: Option<String>,
     pub roles: String,
     /// The process's state: `ready`, `unready` or `down`.

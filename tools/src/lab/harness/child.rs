@@ -175,7 +175,8 @@ fn open_log_file(data_dir: &Path) -> anyhow::Result<std::fs::File> {
     file.with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Returns the last line of a node's log, prefixed with a colon.
+/// Returns the last line of a node's log with `: ` in front, for appending to an error message. Empty if the log has no
+/// lines.
 pub fn last_log_line(data_dir: &Path) -> String {
     let log = std::fs::read_to_string(data_dir.with_extension("log")).unwrap_or_default();
     log.lines().last().map_or(String::new(), |line| format!(": {line}"))

@@ -34,7 +34,7 @@ pub fn of_times(times: &[(u64, u64)]) -> Vec<SyncBucket> {
     rows
 }
 
-/// Formats a histogram as text.
+/// Formats a histogram of fsync durations as one line of text, omitting empty buckets.
 pub fn to_text(rows: &[SyncBucket]) -> String {
     let words = |row: &SyncBucket| match row.ms {
         Some(ms) => format!("{:.0} syncs up to {ms} ms", row.count),

@@ -128,7 +128,8 @@ impl LocalCluster {
         LocalCluster::start_with_gateways(nodes, 0, shards, &[&sharing, arguments].concat())
     }
 
-    /// Starts a cluster with standalone gateways, which also get `arguments`.
+    /// Starts a local cluster with standalone gateways. The command-line `arguments` are passed to the gateways as well
+    /// as to the nodes.
     pub fn start_with_gateways(
         nodes: u16,
         gateways: u16,

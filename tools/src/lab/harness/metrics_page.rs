@@ -16,7 +16,7 @@ impl MetricsPage {
         MetricsPage::scrape(http).unwrap_or_default()
     }
 
-    /// Scrapes a node, or returns the error.
+    /// Fetches the metrics page from the node whose HTTP address is `http`.
     pub fn scrape(http: SocketAddr) -> anyhow::Result<MetricsPage> {
         Ok(MetricsPage::parse(&get(http, "/metrics")?.body))
     }
@@ -59,7 +59,7 @@ impl MetricsPage {
         }
     }
 
-    /// How much a counter grew since `before`.
+    /// How much the counter `name` has grown since the earlier scrape `before`.
     pub fn since(&self, before: &MetricsPage, name: &str) -> Option<f64> {
         Some(self.get(name)? - before.get(name).unwrap_or(0.0))
     }

@@ -58,7 +58,7 @@ pub fn refuse_tls(globals: &Globals) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The client name that generators send in `hello`.
+/// The client name that the load generators send in the `hello` request.
 pub fn client_name() -> String {
     concat!("skein ", env!("CARGO_PKG_VERSION")).into()
 }

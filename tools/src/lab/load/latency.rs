@@ -47,7 +47,7 @@ impl Latency {
         self.0.add(&other.0).expect("latency histograms can be added, because they all have the same bounds");
     }
 
-    /// Exports (duration, count) pairs for another process to merge.
+    /// Exports the latency histogram as (duration, count) pairs, so that another process can merge it into its own.
     pub fn counts(&self) -> Vec<(u64, u64)> {
         self.0.iter_recorded().map(|value| (value.value_iterated_to(), value.count_at_value())).collect()
     }

@@ -30,7 +30,7 @@ fn take_varint(bytes: &mut &[u8]) -> Result<u64, Malformed> {
     Err(Malformed("varint is too long"))
 }
 
-/// A field of a protobuf body.
+/// The value of one field of a protobuf message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Value<'a> {
     /// A varint or fixed number.

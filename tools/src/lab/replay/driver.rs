@@ -39,7 +39,7 @@ pub enum Phase {
     Connecting,
     /// The groups of the chat file are being created.
     Creating,
-    /// Messages are sent and received.
+    /// The main phase, in which the chat file's messages are sent and received.
     Playing,
     /// Every conversation's history is read back and compared with the chat file.
     Reading,
@@ -73,7 +73,7 @@ pub enum DriverError {
         phase: Phase,
         /// Number of unanswered messages and requests.
         outstanding: usize,
-        /// Number of missing deliveries.
+        /// The number of expected message deliveries that have not arrived.
         deliveries: u64,
         /// The most recent connection error, formatted for the error message.
         last: String,

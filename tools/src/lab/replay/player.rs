@@ -34,7 +34,8 @@ pub enum SideRequest {
     /// Fetch from history the messages that one member has missed in a conversation. The value is the index of their
     /// `MemberView`.
     Fill(u32),
-    /// Read a conversation's history (conversation index, first seq_id) to compare it with the chat file.
+    /// Read a conversation's history to compare it with the chat file. The fields are the conversation's index and the
+    /// first seq_id to read.
     ReadBack(u32, u64),
 }
 
@@ -351,7 +352,8 @@ impl Player {
 
     // ---- responses ----------------------------------------------------------------------------------
 
-    /// Removes an answered send frame and returns its messages.
+    /// Stops tracking the send request `request_id`, which the server has answered, and returns the messages that it
+    /// carried.
     pub fn take_answered_frame(&mut self, request_id: u32) -> Option<Vec<u32>> {
         let at = self.in_flight.iter().position(|flight| flight.request_id == request_id)?;
         self.in_flight.remove(at).map(|flight| flight.messages)

@@ -215,7 +215,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Resets push tracking, because a new connection may receive records that the previous one did.
+    /// Forgets which records were pushed to `user`, because their new connection may be sent records that the previous
+    /// connection already received.
     pub(super) fn reset_push_tracking(&mut self, user: u32) {
         for view in self.views.iter_mut().filter(|view| view.user == user) {
             view.reconnected();

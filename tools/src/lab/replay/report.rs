@@ -121,7 +121,7 @@ pub struct Report {
     pub mismatches: u64,
     /// Time from the first message to the last ack and delivery.
     pub seconds: f64,
-    /// Messages per second, each durable and received.
+    /// Throughput in messages per second, counting messages that were both stored durably and received.
     pub sends_per_s: f64,
     /// Deliveries per second.
     pub deliveries_per_s: f64,

@@ -15,7 +15,7 @@ use crate::lab::load::chat::Chat;
 
 /// Tracks which messages of each conversation have been released, that is, allowed to be sent.
 pub struct Schedule {
-    /// For each conversation, the index of the first message that may not be sent yet.
+    /// For each conversation, the index of the first message that is not yet allowed to be sent.
     next: Vec<u32>,
 }
 

@@ -62,7 +62,8 @@ pub struct ClusterOptions {
     pub binary: Option<PathBuf>,
     /// Extra command-line arguments for every node and gateway.
     pub arguments: Vec<String>,
-    /// The faults that will be injected. Some need disk images or a spare machine.
+    /// The kinds of fault that will be injected. For some of them, the cluster must be set up with disk images or a
+    /// spare machine.
     pub faults: Vec<FaultKind>,
     /// How the nodes are connected. `None` selects network namespaces if available, and otherwise a proxy.
     pub network: Option<network::Kind>,

@@ -88,8 +88,8 @@ impl FaultKind {
 
     /// Returns the minimum number of nodes for this fault to be meaningful.
     pub fn nodes_min(self) -> u16 {
-        // These faults need other nodes: for the node to be partitioned from, to take over its work, or to restore its
-        // lost data.
+        // These faults need three nodes. The other nodes are the ones from which the faulty node is partitioned, or
+        // that take over its work or restore its lost data.
         if matches!(self, FaultKind::Partition | FaultKind::SyncLies) || self.is_procedure() { 3 } else { 1 }
     }
 

@@ -104,7 +104,7 @@ pub enum PhantomReason {
     /// The message's sender received a refusal.
     #[error("was refused by the server")]
     Refused,
-    /// The message was observed before it was sent.
+    /// A client observed the message at a time before it was sent, which should be impossible.
     #[error("was not sent until after that report")]
     SentLater,
 }

@@ -27,7 +27,7 @@ const _: () = assert!(std::mem::size_of::<Event>() <= EVENT_BYTES);
 pub struct Replica(pub u16);
 
 impl Replica {
-    /// The target of a fault that hits all nodes.
+    /// A special value that stands for all nodes, used as the target of a fault that affects all of them.
     pub const ALL: Replica = Replica(0);
 
     /// Returns a name for display: "all nodes", or "node" followed by the node's number.
@@ -82,7 +82,7 @@ pub enum Op {
     /// A replica returned a record when a member read the conversation back at the end of the run, after all faults
     /// were healed.
     Final(Replica, RecordChange),
-    /// A replica returned the latest seq_id of the conversation that this user can see.
+    /// A read in which a replica returned the latest seq_id that this user can see in the conversation.
     Read {
         /// When the request was sent.
         since_ns: u64,
@@ -100,7 +100,7 @@ pub enum Op {
     },
 }
 
-/// The membership change in a record, if any.
+/// The change of group membership that a record describes, if any.
 pub type RecordChange = Option<Box<Change>>;
 
 /// A membership change: the users whom one record adds to or removes from a group.
@@ -108,7 +108,7 @@ pub type RecordChange = Option<Box<Change>>;
 pub struct Change {
     /// The users who joined. They are members from this record on.
     pub joined: Vec<UserId>,
-    /// The users who left. This is the last record that they may see.
+    /// The users who left the group. The record of this change is the last one that they may see.
     pub left: Vec<UserId>,
 }
 

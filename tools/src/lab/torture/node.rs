@@ -91,7 +91,7 @@ impl Node {
         self.child.as_mut().map_or(Ok(()), ChildNode::ensure_running)
     }
 
-    /// Starts the node without waiting for it.
+    /// Starts the node's process, without waiting for it to become ready.
     pub fn spawn(&mut self) -> anyhow::Result<()> {
         let Node { of, location, binary, arguments, .. } = &*self;
         self.child = Some(location.inside(|| of.spawn_binary(binary.as_deref(), NODE_CONFIG_OVERRIDES, arguments))?);

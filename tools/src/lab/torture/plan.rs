@@ -56,7 +56,7 @@ pub struct PlanOptions {
     pub nodes: u16,
     /// Number of standalone gateways.
     pub gateways: u16,
-    /// The kinds of fault to use.
+    /// The kinds of fault that the run may inject.
     pub kinds: Vec<FaultKind>,
     /// Minimum duration of a process pause or network partition.
     pub lasts_min: Duration,

@@ -41,7 +41,8 @@ pub struct Summary {
     pub unknown: u64,
     /// Records delivered to clients.
     pub deliveries: u64,
-    /// Records in `deliver` frames, before the client library drops duplicates.
+    /// The number of records that clients received in `deliver` frames, counted before the client library drops
+    /// duplicates.
     pub pushes: u64,
     /// Events in the history.
     pub events: u64,

@@ -32,7 +32,7 @@ use crate::common::exit::Failure;
 use crate::common::output::Globals;
 use crate::lab::harness::disk_syncs::SyncBucket;
 
-/// Timeout after the planned end of the load for the remaining faults to be healed. The load goes on meanwhile.
+/// How long after the planned end of the load the remaining faults may take to be healed. The load continues meanwhile.
 const LAST_FAULT_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long the test waits, after the last fault, for all requests in flight to finish.
 const IN_FLIGHT_REQUESTS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -40,7 +40,7 @@ const IN_FLIGHT_REQUESTS_TIMEOUT: Duration = Duration::from_secs(60);
 /// any record still missing.
 const FINAL_DELIVERY_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The results of a run besides its history.
+/// The results of a torture run, other than its recorded history of events.
 pub struct RunOutcome {
     /// Histogram of journal fsync durations on all nodes.
     pub syncs: Vec<SyncBucket>,
@@ -200,7 +200,7 @@ fn spawn_clients(
     devices
 }
 
-/// Waits for the duration of the load. Fails if a client exits early.
+/// Waits for `duration` while the clients generate load. Fails if a client exits early.
 async fn wait_for_load_duration(
     duration: Duration,
     devices: &mut JoinSet<anyhow::Result<()>>,

@@ -24,7 +24,7 @@ use super::recorder::Recorder;
 /// The exit code of a command that the server refused.
 const EXIT_REFUSED: i32 = 3;
 
-/// One step of the upgrade.
+/// One step of the upgrade that a torture run performs on the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum UpgradeStep {
     /// Stops a process with SIGTERM and restarts it from the current binary.

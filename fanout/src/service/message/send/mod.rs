@@ -38,7 +38,7 @@ use crate::{Code, RequestError};
 
 use before_send::MessagesAwaitingHook;
 
-/// A callback invoked once, with one outcome per message, in order.
+/// The callback that receives the result of a send request. It is called once, with one outcome per message, in order.
 pub type Done = Box<dyn FnOnce(Vec<SendOutcome>) + Send>;
 
 /// A send request in progress.
@@ -341,7 +341,7 @@ impl<'a> ShardBatch<'a> {
     }
 }
 
-/// Collects the outcomes of a request that was split into several parts.
+/// Collects the per-message outcomes of a send request that was split into several parts.
 pub struct Gathering {
     gathered: Mutex<CollectedOutcomes>,
 }

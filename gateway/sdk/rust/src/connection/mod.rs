@@ -91,7 +91,8 @@ struct ConnectionState {
     stop: CancellationToken,
     in_flight: Arc<Semaphore>,
     frame_bytes_max: AtomicUsize,
-    /// Idle time after which the writer sends a ping. 0, meaning no pings, until `hello` completes.
+    /// Idle time after which the writer task sends a ping. Until the `hello` handshake completes it is 0, which
+    /// disables pings.
     heartbeat_ms: AtomicU64,
     request_timeout: Duration,
 }

@@ -13,7 +13,7 @@ use crate::{Connection, Error, Refusal, Tokens, User};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BegunErasure {
-    /// The shards on which the erasure is unfinished.
+    /// The shards that have not yet finished erasing the user's messages.
     pub pending: Vec<Erasure>,
     /// Whether quotes, forwards, nicknames and other copies of the user's text are erased too. False until `skein
     /// cluster upgrade` has been run.

@@ -140,7 +140,7 @@ impl SendReply {
         send_outcomes_from_wire(self.reply.wait().await?, self.messages)
     }
 
-    /// The request's id, which `accepted` pushes refer to.
+    /// The id of the send request. The server's `accepted` notifications refer to the request by this id.
     pub fn request_id(&self) -> u32 {
         self.reply.request_id()
     }

@@ -99,7 +99,7 @@ pub struct CompactPlan {
     pub first_seal: u64,
     /// The sequence number of the last seal (a flush of the journal to a segment file) whose data is compacted.
     pub last_seal: u64,
-    /// Number of input segments.
+    /// The number of segment files that the compaction reads.
     pub inputs: u64,
     /// Total size of the input files.
     pub file_bytes: u64,
@@ -136,7 +136,7 @@ pub struct Probe {
     pub shards: Vec<Duration>,
     /// Latency of a single log append, measured by itself, from its start to its durable ack.
     pub durable: Duration,
-    /// Descriptions of the problems on each shard that has problems but can still commit.
+    /// The shards that have problems but can still commit, each with descriptions of its problems.
     pub troubles: Vec<(ShardId, Vec<String>)>,
     /// The state of the node's disk and files.
     pub health: crate::NodeHealth,

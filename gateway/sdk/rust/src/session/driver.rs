@@ -412,7 +412,7 @@ fn frame_too_large_refusal(bytes: usize, limit: usize) -> Refusal {
     }
 }
 
-/// Whether a refused history read means that nothing is visible to this user.
+/// Whether the server's refusal of a history read means that this user may see none of the conversation.
 fn means_history_is_inaccessible(refusal: &Refusal) -> bool {
     matches!(refusal.code(), Some(Code::NoSuchConversation | Code::NotMember))
 }

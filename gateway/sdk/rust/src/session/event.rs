@@ -44,7 +44,7 @@ pub enum Event {
     Offline {
         /// The error that closed the connection.
         error: Error,
-        /// Delay until the next attempt.
+        /// The delay until the next attempt to connect.
         retry_in: Duration,
     },
     /// The server has refused all messages for some time. The session resends the messages automatically.

@@ -49,8 +49,9 @@ pub(super) async fn disposition(
     }
 }
 
-/// Refuses to replace a node that would accept uploads while it waits for its replacement, because `media` covers only
-/// the files that it has now. A replacement that has caught up causes no wait.
+/// Refuses to replace a node that would keep accepting uploads while it waits for its replacement to catch up. The
+/// reason is that `media`, the choice of what happens to the node's media files, covers only the files that it has now.
+/// If the replacement has already caught up, there is no such wait.
 pub(super) async fn require_no_more_uploads(
     core: &LocalCore,
     node: NodeId,

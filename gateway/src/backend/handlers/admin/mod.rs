@@ -45,7 +45,8 @@ pub(super) async fn import_users(core: &LocalCore, _: Caller, body: Bytes) -> An
     Ok(encode(&proto::ImportedUsers { users: users.map(convert::user_ref).collect(), refusals }))
 }
 
-/// Binds a created account to an external identity, if the request gives one.
+/// Binds a newly imported account to an external identity (issuer and subject), if the request gives one. `made` is the
+/// result of creating the account.
 async fn bind_external_identity(
     core: &LocalCore,
     made: Result<UserId, RequestError>,

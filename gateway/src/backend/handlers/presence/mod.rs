@@ -37,8 +37,8 @@ use crate::wire::{convert, proto};
 const PRESENCE_PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of users per request to another node.
 pub(super) const USERS_PER_REQUEST: usize = 10_000;
-/// Presence is rechecked for webhooks once per this many `PRESENCE_PUBLISH_INTERVAL`s. A recheck detects users who went
-/// offline because their node died.
+/// For webhooks, users' presence is rechecked each time this many `PRESENCE_PUBLISH_INTERVAL`s have passed. A recheck
+/// detects users who went offline because their node died.
 const INTERVALS_PER_RECHECK: u32 = 60;
 
 pub(super) async fn get(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {

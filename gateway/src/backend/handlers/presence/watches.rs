@@ -18,7 +18,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// is unchanged, because updates between nodes can be lost.
 const INTERVALS_PER_RECHECK: u32 = 60;
 
-/// Runs the maintenance loop for presence watches until the `LocalCore` is dropped.
+/// Maintains the presence watches (subscriptions to users' online status), for example by removing expired ones. Runs
+/// until the `LocalCore` is dropped.
 pub(crate) async fn maintain_watches(core: Weak<LocalCore>) {
     let (mut heard, mut is_due) = (Vec::new(), false);
     for rounds in 1u32.. {

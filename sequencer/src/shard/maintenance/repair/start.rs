@@ -148,7 +148,8 @@ impl StartupRepair<'_> {
         Err(error)
     }
 
-    /// The manifest that this replica has after a repair from `node`. `ours` is `None` if the local manifest is lost.
+    /// Returns the manifest that this replica will have after it is repaired from `node`. `theirs` is that node's
+    /// manifest. `ours` is the local manifest, or `None` if it is lost.
     fn repaired_manifest(
         &self,
         ours: Option<&Manifest>,

@@ -52,7 +52,8 @@ fn judge_bind_error(error: &io::Error, is_running: bool) -> (Verdict, String) {
         ErrorKind::AddrInUse => {
             (Verdict::Failed, "is in use by another process, or by another address in this configuration".into())
         }
-        // The node may have this capability although this command does not.
+        // Binding the port needs `CAP_NET_BIND_SERVICE`. The node may have that capability although this command does
+        // not, so skip the check.
         ErrorKind::PermissionDenied => {
             (Verdict::Skipped, "needs CAP_NET_BIND_SERVICE, which the packaged systemd unit gives the node".into())
         }

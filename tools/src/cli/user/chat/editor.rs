@@ -166,7 +166,8 @@ impl Editor {
         }
     }
 
-    /// Moves to the next line or, from the last line, recalls a newer history entry or the unsubmitted text.
+    /// Moves the cursor to the next line. On the last line, it instead loads the next newer entry of the input history
+    /// or, after the newest, the text that the user has not yet submitted.
     fn move_down(&mut self) {
         let end = self.line_around(self.cursor).end;
         if end < self.text.len() {

@@ -188,7 +188,7 @@ pub struct Set {
     slow_mode: Option<Duration>,
 }
 
-/// Roles that can be assigned.
+/// The roles that can be assigned to a group member.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RoleName {
     /// May add, remove and mute members

@@ -20,7 +20,7 @@ use crate::common::output::{Printer, Row};
 use crate::common::runtime::block_on;
 use crate::data::jsonl::verify::Verified;
 
-/// Summary of an abort.
+/// A summary of aborting an import into a running cluster.
 #[derive(Serialize)]
 struct AbortSummary {
     import: String,

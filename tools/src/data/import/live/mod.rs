@@ -85,7 +85,7 @@ pub struct Target<'a> {
     pub admin: AdminArgs,
     /// The cluster's address and connection options.
     pub globals: &'a Globals,
-    /// If set, nothing is changed.
+    /// If set, the import is only checked, and nothing in the cluster is changed.
     pub dry_run: bool,
 }
 

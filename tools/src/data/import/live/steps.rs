@@ -59,7 +59,7 @@ impl<'a> InitialSteps<'a> {
         }
     }
 
-    /// Returns the import command for the members that are still buffered, if any.
+    /// Returns the command that imports the members still in the buffer, or `None` if the buffer is empty.
     pub fn finish(mut self) -> Option<Import> {
         self.flush_buffered_members()
     }

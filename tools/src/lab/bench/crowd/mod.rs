@@ -20,7 +20,7 @@ mod tally;
 mod tls;
 mod worker;
 
-/// Descriptors that a process needs besides its connections.
+/// The number of file descriptors that a process needs in addition to those of its connections.
 const RESERVED_DESCRIPTORS: usize = 64;
 /// Default number of concurrent connects across all processes; below the kernel's default listen backlog.
 pub const DEFAULT_CONCURRENT_CONNECTS: usize = 64;

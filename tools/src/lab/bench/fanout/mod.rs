@@ -82,7 +82,7 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
 }
 
 impl Args {
-    /// Returns the number of members, including stalled ones.
+    /// Returns the number of connected group members, including the stalled ones, which stop reading.
     fn connected_member_count(&self) -> u32 {
         self.members + self.stalled.unwrap_or(0)
     }

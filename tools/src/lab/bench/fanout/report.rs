@@ -13,8 +13,8 @@ use crate::lab::bench::side_load::SideLoadReport;
 use crate::lab::bench::verdict::Verdict;
 use crate::lab::load::latency::{Latency, Percentiles};
 
-/// Target: the latency to the last group member is at most this multiple of the baseline's (a plain socket-writing
-/// loop).
+/// Target: the latency until the last group member receives a message is at most this many times the latency of the
+/// baseline, a plain loop that writes to each socket.
 const TARGET_LATENCY_TO_BASELINE_RATIO: f64 = 2.0;
 /// Target for deliveries per server CPU second at the maximum rate.
 const TARGET_DELIVERIES_PER_CPU_SECOND: f64 = 500_000.0;

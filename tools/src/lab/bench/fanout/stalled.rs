@@ -22,8 +22,8 @@ use crate::lab::bench::send::setup::greet;
 use crate::lab::bench::target::Target;
 use crate::lab::load::latency::Percentiles;
 
-/// Number and size of the messages sent to each member that has stopped reading. Their total size is more than four
-/// times that of the kernel's socket buffers. It is a third of the server's limit on queued output for one connection.
+/// The number and size of the messages sent to each member that has stopped reading. Their total size is more than four
+/// times that of the kernel's socket buffers, and a third of the server's limit on queued output for one connection.
 const BACKLOG_MESSAGES: usize = 80;
 const BACKLOG_TEXT_BYTES: usize = 4000;
 /// Time to wait for the server's memory use to stabilize before sampling it.

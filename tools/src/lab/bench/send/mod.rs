@@ -138,7 +138,7 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     }
 }
 
-/// Runs a load on a local node and returns the report without printing it.
+/// Runs the send benchmark against a local node, and returns the report without printing it.
 pub fn on_node(args: &Args, globals: &Globals, node: &LocalNode) -> Result<Report, Failure> {
     measure(args, args.load_parameters()?, &Target::of(globals, node))
 }

@@ -41,7 +41,7 @@ pub struct Report {
     /// Counts of lost, duplicated, altered, reordered, unanswered and refused messages.
     #[serde(flatten)]
     pub verdict: Verdict,
-    /// Reason for the first refusal.
+    /// The reason that the server gave for the first message that it refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_refusal: Option<String>,
     /// Acks per second during the measured time.
@@ -60,7 +60,7 @@ pub struct Report {
     pub journal: Option<JournalReport>,
     /// Machine baselines, measured before and after the run.
     pub floors: Baselines,
-    /// The same load over WebSocket, if it was asked for.
+    /// The results of running the same load over WebSocket, if that run was requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub websocket: Option<WebSocketReport>,
 }
@@ -100,7 +100,7 @@ pub struct CpuReport {
     /// CPU microseconds per message in the server, by processing stage (apply, seal, merge), regardless of which
     /// threads ran it.
     pub server_stages_us_per_msg: BTreeMap<&'static str, f64>,
-    /// Share of CPU time that the hypervisor stole during the run.
+    /// The share of CPU time that the hypervisor gave to other virtual machines during the run (steal time).
     pub stolen: f64,
 }
 

@@ -21,7 +21,7 @@ pub struct Recovery {
     /// Nanoseconds from the fault to the first acknowledged send or, if no send was acknowledged, to the end of the
     /// test's load.
     pub took_ns: u64,
-    /// Whether an ack arrived.
+    /// Whether the shard acknowledged any write after the fault.
     pub came: bool,
 }
 
@@ -35,7 +35,7 @@ pub struct Liveness<'a> {
 }
 
 impl<'a> Liveness<'a> {
-    /// Creates the check for a history's faults.
+    /// Creates the liveness check, which measures recovery from each fault in `history`.
     pub fn of(history: &'a History) -> Liveness<'a> {
         let firsts = history.faults.iter().map(|fault| vec![(false, None); fault.shards.len()]).collect();
         Liveness { faults: &history.faults, end_ns: history.end_ns, firsts }

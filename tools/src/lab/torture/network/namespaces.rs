@@ -48,7 +48,7 @@ pub fn address(at: u16) -> SocketAddr {
     (ip(at + 1), PEER_PORT).into()
 }
 
-/// Returns the address at which the node at index `at` accepts gateways.
+/// Returns the address at which the node at index `at` accepts connections from standalone gateways.
 pub fn gateways_address(at: u16) -> SocketAddr {
     (ip(at + 1), GATEWAYS_PORT).into()
 }

@@ -107,7 +107,7 @@ pub struct Inbox {
 /// This connection's progress through catch-up.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CatchUpPhase {
-    /// At least one shard has not finished its catch-up yet.
+    /// At least one shard has not yet finished sending the records that the client missed (its catch-up).
     InProgress,
     /// The server has finished sending catch-up data for every shard, but the client may still have to fetch some
     /// missing records.

@@ -36,7 +36,7 @@ impl Default for BatchLimits {
     }
 }
 
-/// Messages to send in one request.
+/// A batch of outgoing messages that is sent in one request.
 #[derive(Clone, Debug)]
 pub struct Batch {
     /// The id by which the caller refers to this batch when it calls [`Outbox::answered`].

@@ -177,7 +177,7 @@ impl ConversationRow {
         record.expires_at
     }
 
-    /// Whether the user has neither cleared nor hidden the record.
+    /// Whether the record `seq` is shown: the user has neither cleared it from their history nor hidden it.
     pub fn shows(&self, seq: SeqId) -> bool {
         seq >= self.state.visible_from && !self.state.hidden.contains(&seq)
     }

@@ -87,7 +87,7 @@ pub enum Mode {
     ConfirmRecall(Box<Record>),
 }
 
-/// A message to the user.
+/// A status or error message that the chat screen shows to the user.
 pub struct Notice {
     pub text: String,
     pub is_error: bool,
@@ -232,7 +232,7 @@ impl App {
         self.notice = Some(Notice { text: text.to_owned(), is_error: true });
     }
 
-    /// Returns the open conversation if its older history should be read from the server now.
+    /// Returns the id of the open conversation if older messages for it should be fetched from the server now.
     pub fn conversation_to_extend(&self) -> Option<ConversationId> {
         let history = self.history.as_ref().filter(|history| history.needs_older())?;
         (self.status == Status::Online).then_some(history.conversation)

@@ -171,7 +171,8 @@ impl History {
         self.invalidate();
     }
 
-    /// Reads enough records to fill the screen after the pending scroll. Each record has at least one row.
+    /// Reads enough records to fill the screen once the pending scroll has been applied. Each record takes at least one
+    /// screen row.
     fn read_window(&self, store: &Store) -> Result<Window, StoreError> {
         let reach = usize::from(self.size.height) + self.pending_scroll.unsigned_abs() + 2;
         let read = |page| store.messages(self.conversation, page, u32::try_from(reach).unwrap_or(u32::MAX));

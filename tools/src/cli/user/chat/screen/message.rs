@@ -81,7 +81,7 @@ impl Describer {
     }
 }
 
-/// Writes consecutive records as rows of a given width.
+/// Formats consecutive chat records as screen rows of a given width.
 pub struct RowWriter<'a> {
     store: &'a Store,
     describer: &'a mut Describer,

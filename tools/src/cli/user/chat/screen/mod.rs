@@ -63,7 +63,7 @@ pub async fn run(identity: &Identity) -> Result<(), Failure> {
     }
     // Restore the terminal before waiting for the queued messages to be sent.
     drop(screen);
-    // A timeout or an error leaves the messages in the queue, which is reported below.
+    // Ignore a timeout or an error. Either leaves the unsent messages in the queue, and the code below reports them.
     let _ = timeout(EXIT_TIMEOUT, wait_until_sent(&client, &mut updates)).await;
     match (count_unsent(&store)?, &identity.saved) {
         (0, _) => {}
@@ -80,7 +80,7 @@ struct Screen {
     output: Terminal<TermionBackend<Stdout>>,
     input: RawTerminal,
     requests: JoinSet<Result<Completion, Failure>>,
-    /// At most one request for older history.
+    /// The task that is fetching older history from the server. At most one runs at a time.
     history_request: JoinSet<Result<Completion, Failure>>,
     /// When to draw the next frame. `None` if the screen is up to date.
     draw_at: Option<Instant>,

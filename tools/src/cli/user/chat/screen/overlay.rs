@@ -95,7 +95,8 @@ impl Picker {
         Ok(())
     }
 
-    /// Lists the choices again. The selection stays on the same choice, even if that has moved.
+    /// Rebuilds the overlay's list of choices. The same choice stays selected, even if its position in the list has
+    /// changed.
     pub fn refresh(&mut self, entries: &[Entry], store: &Store, describer: &mut Describer) -> Result<(), StoreError> {
         let previous = self.destination().cloned();
         let query = self.query.text().trim();
