@@ -200,7 +200,7 @@ impl Shards {
         }
     }
 
-    /// Advances time, and waits for the sealing and merging that becomes due.
+    /// Advances the clock, and waits for the segment writes and segment merges that become due as a result.
     pub fn wait_for_background_work(&self) {
         self.clock.skip(DEDUP_WINDOW);
         self.wait_for_state_stores();

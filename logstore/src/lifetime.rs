@@ -6,7 +6,7 @@
 
 use crate::id::{SeqId, TimeMs};
 
-/// The time to live of a conversation's messages, starting at a given seq_id.
+/// A time-to-live setting that applies to a conversation's messages from a given seq_id onwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Lifetime {
     /// The seq_id of the first record that has this lifetime.

@@ -48,7 +48,7 @@ fn newest_rows(segments: &[Arc<Segment>], from: &[u8]) -> Result<Rows> {
     Ok(Box::new(newest.filter(move |row| row.as_ref().map_or(true, &is_wanted))))
 }
 
-/// The rows of several shards in key order. A row that exists in every shard is returned once.
+/// Returns the state rows of several shards in key order. A row that exists in every shard is returned only once.
 pub fn rows_of(sets: &[Arc<SegmentSet>], from: &[u8]) -> Result<Rows> {
     let sources = sets.iter().map(|set| set.rows(from)).collect::<Result<Vec<_>>>()?;
     Ok(Box::new(KWayMerge::new(sources, |row: &DeltaRow| row.key.clone())?))

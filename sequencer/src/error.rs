@@ -140,7 +140,7 @@ pub enum Error {
         /// The cause.
         source: std::io::Error,
     },
-    /// An entry's payload does not decode.
+    /// A log entry's payload cannot be decoded.
     #[error("shard {shard}, entry {index}: byte {offset}: expected {what}")]
     Malformed {
         /// The shard.
@@ -248,7 +248,7 @@ pub enum Error {
         "no consistent snapshot of all shards in {attempts} attempts ({why}); check that all nodes are up and retry"
     )]
     NoCausalCut {
-        /// The number of attempts made.
+        /// The number of attempts that were made to take a consistent snapshot.
         attempts: u32,
         /// The reason why the last attempt to take a consistent snapshot failed.
         why: String,

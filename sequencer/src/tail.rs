@@ -223,7 +223,7 @@ impl RecentBatchRing {
         Some(TailStep::Batches(self.batches.range(skip..end).map(|buffered| buffered.batch.clone()).collect()))
     }
 
-    /// When the entry after log index `after` was applied, if that entry is in memory.
+    /// Returns the time at which the log entry after index `after` was applied, if that entry is still in memory.
     fn next_applied_at(&self, after: LogIndex) -> Option<Instant> {
         let skip = usize::try_from(after.0.checked_sub(self.floor.0)?).ok()?;
         Some(self.batches.get(skip)?.applied_at)

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ExpandedPath {
-    /// The path to use.
+    /// The resulting path, with a leading `~` replaced by the home directory where possible.
     pub path: PathBuf,
     /// Why a leading `~` was not expanded.
     pub warning: Option<String>,

@@ -27,7 +27,8 @@ impl WideEncoding {
         }
     }
 
-    /// Returns the first character and its length in bytes, or `None` if it is incomplete.
+    /// Decodes the first character of `bytes`, and returns it with its length in bytes. Returns `None` if `bytes` does
+    /// not hold a complete character.
     fn first_char(self, bytes: &[u8]) -> io::Result<Option<(char, usize)>> {
         let (first, length) = match self {
             WideEncoding::Utf16Le | WideEncoding::Utf16Be => {

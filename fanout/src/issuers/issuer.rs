@@ -37,7 +37,7 @@ pub(super) struct Issuer {
     name: String,
     options: IssuerOptions,
     source: KeySource,
-    /// `None` until the issuer has published a usable key.
+    /// The issuer's public keys. `None` until the issuer has published a usable key.
     keys: RwLock<Option<Arc<[Key]>>>,
     logged_parties: parking_lot::Mutex<BTreeSet<String>>,
     /// When the last key fetch ended, successfully or not. This mutex is held during a fetch.
@@ -45,7 +45,7 @@ pub(super) struct Issuer {
     clock: Arc<dyn Clock>,
 }
 
-/// The source of an issuer's keys.
+/// Where the public keys of an external token issuer are obtained from.
 enum KeySource {
     File(PathBuf),
     Server(Url, Box<Caller>),
@@ -79,7 +79,7 @@ impl Issuer {
 
     /// Verifies a token and returns the identity of the user that it was issued for.
     pub async fn identify(self: &Arc<Self>, token: &str, now: TimeMs) -> Result<Identity, RequestError> {
-        // No critical header extensions are supported (RFC 7515, 4.1.11).
+        // Reject a token whose header lists critical extensions (`crit`), because none is supported (RFC 7515, 4.1.11).
         let header =
             decode_header(token).ok().filter(|header| header.crit.is_none()).ok_or_else(invalid_token_error)?;
         let mut verified = self.verify(token, &header);

@@ -64,7 +64,7 @@ impl Settings {
         SetupError { key: format!("{}.{key}", self.path), why: why.to_string() }
     }
 
-    /// Reads a required string.
+    /// Returns `text`, the value of the required setting `key`, without surrounding whitespace. Fails if it is blank.
     pub fn text<'a>(&self, key: &str, text: &'a str) -> Result<&'a str, SetupError> {
         if text.trim().is_empty() { Err(self.wrong(key, "is required")) } else { Ok(text.trim()) }
     }

@@ -34,7 +34,7 @@ const EXACT_UNREAD_COUNT_RECORDS_MAX: u64 = 100_000;
 pub(crate) struct UnreadCounts {
     /// Unread messages from others.
     pub messages: u64,
-    /// Unread messages that mention the member.
+    /// The number of unread messages that mention the member.
     pub mentions: u64,
 }
 

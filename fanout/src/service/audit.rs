@@ -20,7 +20,7 @@ use crate::RequestError;
 
 /// How long a request waits for its audit log entry to be stored.
 const STORE_WAIT: Duration = Duration::from_secs(1);
-/// The delay before an entry that could not be stored is proposed again.
+/// The delay before an audit log entry that could not be stored is proposed to its shard again.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Maximum number of audit entries that may wait in memory to be stored.
 const PENDING_MAX: usize = 4096;
@@ -48,8 +48,8 @@ impl Audit {
         Audit { core, pending: Arc::new(Semaphore::new(PENDING_MAX)) }
     }
 
-    /// Starts storing an entry under a unique id. The returned future waits briefly for the entry to be durable, and
-    /// may be dropped without losing the entry.
+    /// Starts storing an audit log entry under the unique id `request`. The returned future waits briefly for the entry
+    /// to be durable, and may be dropped without losing the entry.
     pub fn append(&self, request: ClientMsgId, entry: Bytes) -> impl Future<Output = ()> + use<> {
         let (shard, is_read_only) = (Arc::clone(self.shard()), self.core.sequencer.is_read_only());
         let place = Arc::clone(&self.pending).try_acquire_owned();

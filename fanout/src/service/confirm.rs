@@ -62,7 +62,8 @@ impl Core {
         self.check_shards_with_recheck(std::slice::from_ref(shard), check).await
     }
 
-    /// Like `check_locally_then_linearizably`, for a check that reads several shards.
+    /// Like `check_locally_then_linearizably`, but for a `check` that reads the state of all the given `shards` rather
+    /// than of one shard.
     pub(super) async fn check_shards_with_recheck<T, F>(
         &self,
         shards: &[Arc<Shard>],

@@ -356,7 +356,7 @@ pub(super) async fn refresh_write_permissions(core: &Core, user: UserId) -> Resu
     core.wait_for_effects(core.home_shard_of(user), &all).await
 }
 
-/// Returns the peers with whom a user has 1:1s.
+/// Returns the users with whom `user` has a 1:1 conversation.
 fn direct_conversation_peers(state: &StateView<'_>, user: UserId) -> Vec<UserId> {
     let conversations = state.conversations_of(user).into_iter().map(|(id, _)| id);
     let directs = conversations.filter(|id| matches!(id.name(), Some(ConversationName::Direct(..))));

@@ -14,7 +14,7 @@ use std::ptr;
 use hashbrown::{DefaultHashBuilder, HashTable};
 use sequencer::store::ask_for_lines;
 
-/// A hash map that can prefetch the memory for a key.
+/// A hash map that can prefetch the memory for a key into the CPU cache, ahead of a lookup.
 pub(super) struct PrefetchMap<K, V> {
     hasher: DefaultHashBuilder,
     rows: HashTable<(K, V)>,

@@ -66,7 +66,7 @@ pub(super) struct ResumingConnections {
     done: oneshot::Sender<Result<LogIndex, MissedEntries>>,
 }
 
-/// The error that some log entries up to this index can no longer be delivered.
+/// The error returned when some of the log entries up to this index can no longer be delivered to connections.
 struct MissedEntries(LogIndex);
 
 impl Tails {

@@ -1,4 +1,4 @@
-//! Invisible characters, and where correct spelling needs them.
+//! Decides which invisible Unicode characters are accepted in a text. Some are needed for correct spelling.
 //!
 //! Invariant: line breaks, other control characters, and direction overrides, embeddings and isolates are never
 //! accepted. Any other invisible character is accepted only next to text that it can affect.

@@ -69,7 +69,8 @@ pub struct AuditDetails {
 }
 
 impl AuditDetails {
-    /// Collects the recordable fields of a request. Returns `None` if the request asks only what would be done.
+    /// Collects the fields of a request that may be recorded in the audit log. Returns `None` if the request changes
+    /// nothing, and only asks what would be done (such as a dry run).
     pub fn of_request(operation: Operation, body: &[u8]) -> Option<AuditDetails> {
         let mut details = AuditDetails::default();
         // A request that does not decode is still recorded, without details.

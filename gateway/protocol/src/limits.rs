@@ -1,4 +1,5 @@
-//! Limits that no configuration changes. They are as much a part of the protocol as the configurable ones.
+//! The protocol's fixed limits, which cannot be configured. Like the configurable limits, they are part of the
+//! protocol.
 
 use std::time::Duration;
 

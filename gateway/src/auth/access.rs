@@ -1,4 +1,4 @@
-//! The token interfaces that the gateway uses. `auth/` implements them.
+//! The interfaces through which the gateway uses authentication tokens. The `auth/` module implements them.
 
 use bytes::Bytes;
 use fanout::service::{KeyGrant, Named, SessionGrant};

@@ -14,7 +14,7 @@ pub const SERVICE_SUBJECT: &str = "service";
 pub enum Purpose {
     /// Authenticates a user.
     Access,
-    /// Can be exchanged for the next pair of tokens.
+    /// A refresh token, which can be exchanged for a new access token and a new refresh token.
     Refresh,
     /// Authenticates an administrator. Signed with the admin key.
     Admin,

@@ -61,8 +61,8 @@ impl ProofKeys {
         pass.put_u8(match claims.role {
             Role::User => 0,
             Role::Admin => 1,
-            // These scopes do not fit in the role byte, so no proof is issued. None is needed, because such a token is
-            // used for only one request.
+            // A service key's scopes that do not fit in the proof's role byte get no proof of verification. None is
+            // needed, because such a token is used for only one request.
             Role::Service(scopes) if scopes.bits() >= SERVICE_ROLE_BIT => return None,
             Role::Service(scopes) => SERVICE_ROLE_BIT | scopes.bits(),
             Role::Bot(scopes) => BOT_ROLE_BIT | scopes.bits(),

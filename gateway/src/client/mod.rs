@@ -33,8 +33,8 @@ impl LogFormat<ServerLog> for Connection {
             2 => EntryKind::Membership,
             other => return Err(Error::Protocol(format!("unknown entry kind {other}"))),
         };
-        // A Raft term has at most one leader, and the log does not record which node it was, so the node id is a
-        // placeholder.
+        // The log does not record which node was the leader, so use a placeholder for the node id. That loses nothing,
+        // because a Raft term has at most one leader.
         let id = LogId { term: Term(read.term), leader: NodeId(0), index };
         Ok(Entry { id, kind, payload: read.payload })
     }

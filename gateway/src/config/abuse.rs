@@ -111,7 +111,7 @@ impl Default for AbuseConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Rate {
-    /// The amount allowed per period. 0 means no limit.
+    /// The amount that the rate limit allows in each period. 0 means no limit.
     pub amount: u64,
     /// The time over which the rate limit's full allowance is replenished.
     pub period: Duration,

@@ -289,7 +289,7 @@ pub struct RetentionConfig {
     pub days: u64,
     /// Number of newest records to keep per conversation. 0 means no limit.
     pub records: u64,
-    /// Interval between retention sweeps.
+    /// The interval between runs of the retention job, which removes old records.
     pub every: Span,
 }
 

@@ -167,7 +167,8 @@ impl NodeFiles {
         NodeFiles { ca: dir.join(CA_CERT), cert: dir.join(NODE_CERT), key: dir.join(NODE_KEY) }
     }
 
-    /// The configuration keys and values that refer to these files.
+    /// The `cluster.tls` configuration keys, each with the path of the certificate or key file that it should be set
+    /// to.
     pub fn settings(&self) -> [(&'static str, &Path); 3] {
         [("cluster.tls.ca", &self.ca), ("cluster.tls.cert", &self.cert), ("cluster.tls.key", &self.key)]
     }

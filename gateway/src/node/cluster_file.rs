@@ -108,7 +108,7 @@ impl ClusterFile {
             Some(_) => Err(invalid_file_error(&dir.join(CLUSTER_FILE), "the directory belongs to another node")),
             None => {
                 if self.nodes.len() == 1 {
-                    // This file lets a sole founder start with an empty journal.
+                    // A cluster's only initial node needs this file in order to start with an empty journal.
                     let path = dir.join(super::bootstrap::FOUNDING_FILE);
                     let text = self.to_toml(Some(Bootstrap { wanted: 1, level }));
                     write_synced(&path, text.as_bytes()).map_err(io("write", &path))?;

@@ -299,7 +299,7 @@ pub(super) fn has_journal(dir: &Path) -> bool {
     journal.exists() && !logstore::io::volume::is_unused(&journal)
 }
 
-/// Reads a directory's identity, if it has one.
+/// Reads the node identity that is stored in the data directory `dir`, if there is one.
 pub(super) fn known_identity(dir: &Path) -> Result<Option<Identity>, DataDirError> {
     let path = dir.join(NODE_FILE);
     match File::open(&path) {

@@ -33,7 +33,8 @@ pub(super) fn start_ipconf_on_core_node(
     }
 }
 
-/// Starts IPConf in a standalone gateway. `listen` is the address of the client port.
+/// Starts IPConf (the service that tells clients which gateway to connect to) in a standalone gateway. `listen` is the
+/// address of the client port.
 pub(super) fn start_ipconf_on_gateway(
     config: &Config,
     listen: SocketAddr,

@@ -40,7 +40,7 @@ impl From<JoinFailure> for StartError {
 }
 
 impl JoinClient {
-    /// Repeats the request until a node admits or refuses this node, for at most `patience`.
+    /// Repeats the join request until a cluster node admits or refuses this node. Gives up once `patience` has elapsed.
     pub(super) async fn retry_until_admitted_or_refused(&self, patience: Duration) -> Result<Joined, JoinFailure> {
         let (began, mut last_reason) = (Instant::now(), String::new());
         loop {

@@ -54,7 +54,7 @@ fn locate(place: NodeId, here: NodeId, sequencer: &Sequencer) -> Address {
 /// published.
 fn address_of(node: NodeId, sequencer: &Sequencer) -> Address {
     match NodeMetadata::of(node, sequencer) {
-        // The version is empty if the node has just started and has not published its metadata yet.
+        // The node's software version is empty if it has just started and has not published its metadata yet.
         known if known.version.is_empty() || !sequencer.hears(node) => Address::Away,
         known if known.media.is_empty() => Address::Unadvertised,
         known => Address::At(known.media),

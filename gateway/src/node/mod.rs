@@ -119,7 +119,7 @@ pub struct Node {
 enum DirectoryLock {
     /// An exclusive lock.
     Exclusive(DataDir),
-    /// A shared lock, for read-only use.
+    /// A shared lock on the data directory, held by a node that only reads it.
     Shared(#[expect(dead_code, reason = "held until it is dropped")] HeldDataDir),
 }
 
@@ -252,7 +252,7 @@ impl Node {
         self.config.admin_key_file()
     }
 
-    /// The cluster's history id.
+    /// The cluster's history id, which changes when the cluster is restored from a backup.
     pub fn history(&self) -> logstore::id::HistoryId {
         self.identity.history
     }

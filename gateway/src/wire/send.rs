@@ -21,7 +21,7 @@ pub struct SendBody {
     /// The request's epoch: a number that the client raises to resume sending after a temporary refusal. Each message
     /// holds a copy.
     pub epoch: u32,
-    /// Whether the client wants an `accepted` push.
+    /// Whether the client asked for an `accepted` push frame for this request, in addition to the response.
     pub want_accepted: bool,
     /// The messages, in request order.
     pub messages: Vec<Outgoing>,

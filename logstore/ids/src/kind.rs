@@ -73,7 +73,8 @@ impl RecordKind {
         self.is_countable() && self.0 & Self::EXTRAS != 0
     }
 
-    /// This kind with the `EXTRAS` flag set, which means that the body begins with metadata.
+    /// Returns this record kind with the `EXTRAS` flag set. The flag means that the body begins with metadata, such as
+    /// mentions or a quote.
     #[inline]
     pub fn with_extras(self) -> RecordKind {
         RecordKind(self.0 | Self::EXTRAS)

@@ -14,7 +14,7 @@ use crate::id::LogIndex;
 /// The zstd compression level, which is the same as for segment files.
 const ZSTD_LEVEL: i32 = 1;
 
-/// A file of entries that is being written.
+/// A writer for a file of log entries.
 pub struct EntriesWriter<W> {
     out: W,
     head: EntriesHead,

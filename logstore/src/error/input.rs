@@ -61,7 +61,7 @@ pub enum InputError {
         /// The field that decreased: "time" or "log index".
         what: &'static str,
     },
-    /// A record outside the segment's range of entries.
+    /// A record's log index is outside the range of log entries that the segment covers.
     #[error("conversation {conversation}, seq {seq}: log entry {index} is outside the segment's range")]
     OutsideRange {
         /// The conversation.

@@ -23,7 +23,8 @@ use crate::{Error, Result};
 
 pub use written::{Part, Parts, Written, counted};
 
-/// A directory of data files. `disk::RealDisk` is the real one, `faulty::FaultyDisk` the one tests use.
+/// A directory of data files. `disk::RealDisk` implements it on the real file system, and `faulty::FaultyDisk`
+/// implements it for tests.
 pub trait Disk: Send + Sync + 'static {
     /// Creates a directory and makes its name durable. Does nothing if the directory exists.
     fn create_dir(&self, dir: &str) -> io::Result<()>;
@@ -105,7 +106,7 @@ pub(crate) fn read_full<F: DataFile + ?Sized>(file: &F, buffer: &mut [u8], offse
     Ok(filled)
 }
 
-/// Adds the operation and path to an I/O error.
+/// Adds context to an I/O error: the operation that failed and the file's path.
 pub(crate) trait Context<T> {
     /// Converts an I/O error into one that names `operation` and `path`.
     fn context(self, operation: &'static str, path: &str) -> Result<T>;

@@ -28,7 +28,7 @@ pub enum Part {
     Seals,
     /// Level 1 segments, merged from segments that were written directly from the journal.
     MergesL1,
-    /// Level 2 segments, merged from the results of earlier merges.
+    /// Writes of segments at compaction level 2, which are merged from the results of earlier merges.
     MergesL2,
     /// The B-tree files that cache each shard's state.
     Store,

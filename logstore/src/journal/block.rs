@@ -26,7 +26,7 @@ use super::position::{Position, align_up};
 pub(crate) const BLOCK_HEADER_BYTES: usize = 64;
 const MAGIC: [u8; 4] = *b"SKBL";
 
-/// The purpose of a block.
+/// The kind of a journal block, which says what the block is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BlockKind {
     /// The frames of one group commit.
@@ -151,7 +151,7 @@ impl BlockBuilder {
         offset as u32
     }
 
-    /// The bytes of all frames so far.
+    /// The bytes of all frames that have been added to the block so far, without the block header.
     pub fn frames(&self) -> &[u8] {
         &self.bytes[BLOCK_HEADER_BYTES..]
     }

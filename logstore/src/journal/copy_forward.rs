@@ -213,7 +213,7 @@ pub(crate) fn read_ahead(shared: &Arc<Shared>) {
     }
 }
 
-/// Entries of one shard that are to be read.
+/// The locations of one shard's entries in a journal file, from which the entries will be read in order to be copied.
 struct CopyReadPlan {
     shard: ShardId,
     file: Arc<dyn DataFile>,

@@ -46,7 +46,7 @@ pub(crate) struct FileHeader {
     /// A recycled file may still hold data written under its earlier file numbers. This is the lowest such number, or 0
     /// if there is none.
     pub remains: u32,
-    /// The size the file was created with.
+    /// The size, in bytes, with which the journal file was created.
     pub file_bytes: u64,
     /// The id of the journal that the file belongs to; 0 if the file predates this field.
     pub journal: u64,

@@ -41,7 +41,7 @@ pub(crate) enum FrameKind {
     Committed,
     /// Removes the entries after the log id in the frame header. A header `tag` of 0 removes all entries.
     Truncate,
-    /// Removes the entries up to and including the log id in the frame header.
+    /// Removes the log entries up to and including the one whose log id is in the frame header.
     Purge,
     /// A frame used in checkpoints. It identifies the first entry of a shard's log, if nothing was ever purged from
     /// that log.
@@ -99,7 +99,7 @@ impl FrameHeader {
         (self.tag != 0).then_some(self.id)
     }
 
-    /// The kind of entry in an entry frame.
+    /// The kind of log entry that this frame holds. `None` if it is not a frame that holds an entry.
     pub fn entry_kind(&self) -> Option<EntryKind> {
         match self.tag {
             0 => Some(EntryKind::Blank),

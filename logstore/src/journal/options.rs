@@ -23,7 +23,7 @@ pub struct JournalOptions {
     pub held_files_max: usize,
     /// Bytes of recent entries kept in memory, in total across all shards.
     pub tail_cache_bytes: usize,
-    /// Maximum bytes queued for the writer.
+    /// The maximum number of bytes that may be queued for the journal's writer.
     pub queue_bytes_max: usize,
     /// After this much idle time, the writer appends an empty block (a proof block). That block records that the last
     /// acknowledged block was synced.

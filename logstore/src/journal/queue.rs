@@ -22,7 +22,8 @@ pub(crate) struct Queue {
     urgent: VecDeque<Batch>,
     appends: VecDeque<Batch>,
     spares: Vec<Batch>,
-    /// Maximum bytes of frames in one batch, unless a single operation is larger.
+    /// Maximum total size, in bytes, of the journal frames in one write batch. A single operation that is larger may
+    /// exceed it.
     batch_bytes_max: usize,
     bytes: usize,
 }

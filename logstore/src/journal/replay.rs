@@ -40,7 +40,7 @@ pub(super) struct ReplayedShard {
     memberships: BTreeSet<LogIndex>,
 }
 
-/// A block that verifies but is inconsistent with the blocks before it.
+/// A journal block that passes its checksum, but is inconsistent with the blocks before it.
 pub(crate) struct InconsistentBlock {
     pub what: String,
     pub affected: String,

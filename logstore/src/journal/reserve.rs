@@ -37,7 +37,7 @@ pub(crate) struct Files {
     pub used: BTreeMap<u32, ReadyFile>,
     /// Files that are ready to be written, in order.
     pub ready: VecDeque<ReadyFile>,
-    /// Files that are no longer needed, oldest first.
+    /// Journal files that are no longer needed and are waiting to be recycled or removed, oldest first.
     pub retired: VecDeque<RetiredFile>,
     /// Journal files whose only remaining needed entries are unreadable. They are renamed and kept, so that they can be
     /// repaired.
@@ -156,7 +156,8 @@ impl Files {
         self.failure.is_some() || (self.zeroes && !self.preparing && !self.is_complete(reserve))
     }
 
-    /// Whether no file needs to be prepared, recycled or removed.
+    /// Whether at least `reserve` journal files are ready for writing, and no file still needs to be prepared, recycled
+    /// or removed.
     fn is_complete(&self, reserve: usize) -> bool {
         let clean = !self.zeroes || self.ready.iter().all(|ready| ready.head.remains == 0);
         self.ready.len() >= reserve && self.retired.is_empty() && !self.unsynced_names && clean

@@ -20,7 +20,7 @@ pub enum EntryKind {
 pub struct Entry {
     /// The entry's Raft log id: term, leader and index.
     pub id: LogId,
-    /// The type of the payload.
+    /// The kind of data in the log entry's payload.
     pub kind: EntryKind,
     /// The entry's data, which logstore does not interpret.
     pub payload: Bytes,
@@ -31,7 +31,7 @@ pub struct Entry {
 pub struct Vote(pub Bytes);
 
 impl Vote {
-    /// The maximum size of a vote.
+    /// The maximum size of an encoded Raft vote, in bytes.
     pub const BYTES_MAX: usize = 64;
 }
 
@@ -42,9 +42,9 @@ pub struct ShardLog {
     pub vote: Option<Vote>,
     /// The id of the last committed entry that was saved. It is never above `last`.
     pub committed: Option<LogId>,
-    /// The last purged entry.
+    /// The id of the last entry that was purged (removed from the start of the shard's log).
     pub purged: Option<LogId>,
-    /// The first entry that can be read.
+    /// The index of the first log entry that can be read.
     pub first: Option<LogIndex>,
     /// The last entry.
     pub last: Option<LogId>,

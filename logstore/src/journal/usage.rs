@@ -13,11 +13,11 @@ use crate::id::{LogIndex, ShardId};
 pub struct JournalUsage {
     /// The number of files that hold blocks, including the file being written.
     pub files: usize,
-    /// Files ready to be written.
+    /// The number of journal files that are prepared and ready to be written.
     pub files_ready: usize,
     /// The size of each journal file in bytes.
     pub file_bytes: u64,
-    /// Bytes of the frames of all entries that are not purged.
+    /// Total size, in bytes, of the journal frames of all entries that have not been purged from the log.
     pub live_bytes: u64,
     /// Bytes of frames copied from old journal files to newer ones since startup.
     pub copied_bytes: u64,
@@ -27,7 +27,7 @@ pub struct JournalUsage {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SyncTotals {
-    /// The number of syncs that have begun.
+    /// The number of journal fsyncs that have been started.
     pub started: u64,
     /// The number of syncs that have succeeded.
     pub finished: u64,

@@ -11,7 +11,7 @@ use crate::Result;
 /// An iterator of sorted rows that is one input of a k-way merge.
 pub(crate) type SortedRowSource<'a, T> = Box<dyn Iterator<Item = Result<T>> + 'a>;
 
-/// Merges sources by key. The sources are given oldest first.
+/// Merges several sorted sources into one sequence in key order. The sources are given oldest first.
 pub(crate) struct KWayMerge<'a, T, K> {
     sources: Vec<(Option<T>, SortedRowSource<'a, T>)>,
     key: fn(&T) -> K,

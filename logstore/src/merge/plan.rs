@@ -51,7 +51,7 @@ pub struct MergePlan {
     pub inputs: Vec<SegmentId>,
     /// The compaction level of the merged segment.
     pub level: Level,
-    /// The rules for dropping data.
+    /// The rules that determine which data the merge drops.
     pub rules: DropRules,
     /// The drop rules in `rules` reflect the trim, recall and erasure commands up to this log index.
     pub as_of: LogIndex,

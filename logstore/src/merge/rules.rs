@@ -12,7 +12,7 @@ use crate::Lifetime;
 use crate::id::{ConversationId, LogIndex, SeqId, TimeMs, UserId};
 use crate::segment::{Item, SealedBody, SealedRecord};
 
-/// The data that a merge drops.
+/// The rules that determine which data is dropped when segments are merged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DropRules {
     /// For each conversation, the first seq_id to keep. Earlier records are dropped, including their headers.

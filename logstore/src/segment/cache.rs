@@ -50,7 +50,7 @@ pub struct CacheStats {
     pub hits: u64,
     /// The number of blocks that lookups read from segment files because they were not in the cache.
     pub reads: u64,
-    /// The compressed size of the blocks read for lookups.
+    /// The total compressed size, in bytes, of the blocks that were read from files for lookups.
     pub read_bytes: u64,
     /// Blocks read from files by full segment scans.
     pub scanned: u64,
@@ -121,7 +121,8 @@ impl BlockCache {
         self.next_segment.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Returns the block, calling `read` on a miss. `bytes` is its compressed size.
+    /// Returns the block from the cache, or calls `read` to load it if it is not cached. `bytes` is the block's
+    /// compressed size.
     pub(super) fn get(&self, id: BlockId, bytes: u32, read: impl FnOnce() -> Result<Block>) -> Result<Block> {
         let mut is_hit = true;
         let block = self.blocks.get_or_insert_with(&id, || {

@@ -224,7 +224,7 @@ fn decode_section_extent(bytes: &[u8; FOOTER_BYTES], place: usize) -> SectionExt
     }
 }
 
-/// An error for corruption in a segment.
+/// Creates the error for corruption at `offset` in the segment file at `path`. `what` describes the corruption.
 pub(super) fn corruption(path: &str, span: Span, offset: u64, section: Section, what: &str) -> Error {
     Error::SegmentRot {
         path: path.to_owned(),

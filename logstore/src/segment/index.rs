@@ -82,7 +82,8 @@ impl BlockEntry {
     }
 }
 
-/// The block index and its filters. The first key of each page of entries is kept in memory.
+/// A segment's index of record blocks, with its Bloom filters. The index is divided into pages, and the first key of
+/// each page is kept in memory.
 pub(super) struct BlockIndex {
     entries: PagedSection,
     fences: Box<[SearchKey]>,

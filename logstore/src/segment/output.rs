@@ -14,7 +14,8 @@ use crate::io::{Context, DataFile, Disk, read_full};
 /// The size of each write: large enough to justify a system call, and small enough for pacing to spread the writes.
 const WRITE_CHUNK_BYTES: usize = 256 << 10;
 
-/// The pacing callback. It receives the number of bytes about to be written, and may block.
+/// The callback that limits the rate of segment writes. It receives the number of bytes about to be written, and may
+/// block to slow the writer down.
 pub type Pace<'a> = dyn FnMut(u64) + 'a;
 
 /// A guard for a temporary file. It removes the file on drop, unless the file was renamed.

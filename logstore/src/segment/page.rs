@@ -39,7 +39,7 @@ pub struct PageRequest {
     pub last: SeqId,
     /// Whether to read from the oldest or the newest end of the range.
     pub from: PageEnd,
-    /// The maximum number of records, counting trimmed ones.
+    /// The maximum number of records in the page. Trimmed (deleted) records count towards this limit too.
     pub records_max: u64,
     /// The maximum total size of the record bodies in the page. It is exceeded only if the first record alone is
     /// larger.
@@ -122,7 +122,7 @@ impl PageBuilder {
 }
 
 impl Segment {
-    /// Reads a page of a conversation from this segment.
+    /// Reads one page of a conversation's records from this segment.
     pub fn page(&self, request: &PageRequest) -> Result<Page> {
         let mut fill = PageBuilder::new(request.bytes_max);
         if let Some(row) = self.find(request.conversation)?

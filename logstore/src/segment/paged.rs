@@ -130,7 +130,7 @@ impl PagedSection {
         Ok(Some(read(&bytes[skip..skip + len])))
     }
 
-    /// Reads a page through the cache. The page must exist.
+    /// Reads page `number` of this section of the segment file through the block cache. The page must exist.
     fn read_cached_page(&self, number: u64, crcs: &[u32]) -> Result<Bytes> {
         let SegmentFile { cache, number: segment, .. } = &*self.origin;
         let id = BlockId { segment: *segment, section: self.placed.section, number: number as u32 };

@@ -35,7 +35,7 @@ impl Quarantine {
         self.0.lock().reason.get_or_insert_with(|| reason.to_owned());
     }
 
-    /// Why the file is quarantined, or `None` if it is not.
+    /// Why the segment file is quarantined (suspected of corruption), or `None` if it is not.
     pub fn reason(&self) -> Option<String> {
         self.0.lock().reason.clone()
     }

@@ -59,12 +59,13 @@ pub struct TrimmedRange {
     pub conversation: ConversationId,
     /// The seq_id of the first trimmed record.
     pub first: SeqId,
-    /// The seq_id of the last trimmed record.
+    /// The seq_id of the last record in this range of trimmed (deleted) records.
     pub last: SeqId,
     /// The running total of the conversation's messages before the first trimmed record. Only messages that can count
     /// as unread are included.
     pub ordinal_before: Ordinal,
-    /// The number of messages that count toward unread counts, up to and including the last trimmed record.
+    /// The number of the conversation's messages that can count as unread, up to and including the last trimmed
+    /// (deleted) record.
     pub ordinal: Ordinal,
     /// The timestamp of the last trimmed record.
     pub time: TimeMs,

@@ -28,7 +28,7 @@ pub(super) struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
-    /// Starts at byte `at`. If that is beyond the end, nothing can be read.
+    /// Creates a cursor at offset `at` of `bytes`. If that offset is beyond the end, nothing can be read.
     pub(super) fn new(bytes: &'a [u8], at: usize) -> Cursor<'a> {
         Cursor { bytes, at }
     }

@@ -76,7 +76,8 @@ impl Arriving {
         self.held == self.info.file_bytes
     }
 
-    /// Appends the next bytes. Fails if they exceed the expected length.
+    /// Appends the next received bytes to the incoming segment file. Fails if the file would exceed its expected
+    /// length.
     pub fn push(&mut self, bytes: &[u8]) -> Result<()> {
         let path = self.path.clone();
         if bytes.len() as u64 > self.info.file_bytes - self.held {
@@ -96,7 +97,7 @@ impl Arriving {
         Arc::new(open_and_check_segment(&self.disk, &self.path, &self.info, &cache)?).verify()
     }
 
-    /// Removes the file, unless it has been given its final name.
+    /// Removes the incoming segment file, unless it has already been renamed to its final name.
     pub fn discard(&self) -> Result<()> {
         remove_if_exists(&*self.disk, &self.path)
     }

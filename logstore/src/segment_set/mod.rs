@@ -140,7 +140,7 @@ impl SegmentSet {
         Ok(())
     }
 
-    /// Verifies one segment's references to earlier segments. No block is read.
+    /// Verifies one segment's references to earlier segments, without reading any data block.
     pub fn verify_links(&self, segment: &Segment) -> Result<()> {
         for row in segment.directory() {
             self.verify_row(segment, &row?)?;
@@ -339,7 +339,8 @@ fn open_listed(disk: &Arc<dyn Disk>, info: &SegmentInfo, cache: &Arc<BlockCache>
     open_and_check_segment(disk, &info.path(), info, cache)
 }
 
-/// Like `open_listed`, for a file that may not have its final name yet.
+/// Opens and checks a segment file like `open_listed`, but at the given `path`, because the file may not have its final
+/// name yet.
 fn open_and_check_segment(
     disk: &Arc<dyn Disk>,
     path: &str,

@@ -126,7 +126,7 @@ impl SegmentSet {
         }
     }
 
-    /// Reports the records `first..=last` as lost, unless the range is empty.
+    /// Returns an error that reports the records `first..=last` as lost. Succeeds if that range is empty.
     fn fail_if_records_missing(&self, conversation: ConversationId, first: SeqId, last: SeqId) -> Result<()> {
         match self.left_out.last() {
             Some(left_out) if first <= last => {

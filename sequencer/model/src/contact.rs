@@ -67,9 +67,9 @@ pub enum FriendStep {
     Ask(String),
     /// Accepts the other user's friend request.
     Accept,
-    /// Rejects the other user's request.
+    /// Rejects the other user's friend request.
     Reject,
-    /// Withdraws the user's own request.
+    /// Withdraws the user's own friend request.
     Withdraw,
     /// Ends the friendship on both users' sides.
     End,

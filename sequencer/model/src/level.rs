@@ -11,7 +11,8 @@ pub struct Level(pub u16);
 impl Level {
     /// The storage format version (level) of the first release, and of every shard that has not been upgraded.
     pub const FIRST: Level = Level(1);
-    /// The first format level after the initial release. It introduces the checking of format levels.
+    /// The first storage format level (version) after that of the initial release. From this level on, format levels
+    /// are checked.
     pub const SECOND: Level = Level(2);
     /// The format level that adds privacy rules, avatars and Unicode-aware comparison.
     pub const THIRD: Level = Level(3);

@@ -36,7 +36,7 @@ pub enum PresenceStatus {
     /// No device is connected.
     #[default]
     Offline,
-    /// All connected devices are in the background.
+    /// The app is in the background on all of the user's connected devices.
     Background,
     /// At least one device is in the foreground.
     Online,

@@ -48,7 +48,7 @@ pub(crate) fn report(map: &ClusterMap, replica: ReplicaId, finished: NodeState) 
     placement::recompute_replica_placement(next)
 }
 
-/// The map after the node of `replica` has reported a new address.
+/// Returns the cluster map as it is after the node that holds `replica` has reported `address` as its new address.
 pub(crate) fn change_address(map: &ClusterMap, replica: ReplicaId, address: &str) -> ClusterMap {
     let mut next = map.clone();
     if let Some(record) = next.node_mut(replica.node()).filter(|record| record.replica() == replica) {

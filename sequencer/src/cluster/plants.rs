@@ -2,7 +2,7 @@
 //!
 //! Only a test can inject one, and only into the simulation that runs on its own thread.
 
-/// A bug that can be injected.
+/// A deliberate bug that can be switched on, to check that tests detect it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Plant {
     /// A deliberate bug for testing: a joining node becomes a voter without having caught up.

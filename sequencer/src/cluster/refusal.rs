@@ -43,7 +43,7 @@ pub enum ChangeRefused {
     WouldLoseQuorum {
         /// The set of voters that lacks a majority.
         voters: Vec<NodeId>,
-        /// The voters in that set that do not respond.
+        /// The voters that do not respond, in the set of voters that would lack a quorum.
         silent: Vec<NodeId>,
     },
     /// The node's media files were neither assigned to another node (an heir) nor declared abandoned.

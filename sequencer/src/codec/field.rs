@@ -99,7 +99,7 @@ impl<'a> Fields<'a> {
         self.at
     }
 
-    /// The next `len` bytes.
+    /// Consumes and returns the next `len` bytes. `what` describes them in the error if too few bytes are left.
     pub fn take(&mut self, len: usize, what: &'static str) -> Result<&'a [u8], Malformed> {
         let end = self.at.checked_add(len).filter(|&end| end <= self.bytes.len());
         let Some(end) = end else { return self.expected(what) };

@@ -26,7 +26,7 @@ use crate::Error;
 pub struct Malformed {
     /// The byte offset in the payload at which decoding failed.
     pub offset: usize,
-    /// A description of the input expected at that offset.
+    /// A description of the input that the decoder expected at the offset where decoding failed.
     pub what: &'static str,
 }
 

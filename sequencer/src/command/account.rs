@@ -109,7 +109,7 @@ pub enum People {
         to: UserId,
         /// The sender.
         from: UserId,
-        /// Idempotency key, unique within (to, from).
+        /// The notification's idempotency key. It is unique among the notifications with the same `to` and `from`.
         request: ClientMsgId,
         /// The notification's type, defined by the application.
         name: String,

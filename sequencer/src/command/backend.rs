@@ -22,7 +22,7 @@ pub enum BackendStep {
         name: String,
         /// The key's permissions as a bit set, which this crate does not interpret.
         scopes: u32,
-        /// Hash of the key's secret.
+        /// The hash of the service key's secret.
         hash: u128,
     },
     /// Adds a broadcast to the cluster metadata. Applied on the first shard.

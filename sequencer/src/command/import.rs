@@ -34,7 +34,7 @@ pub enum Import {
     Account {
         /// The account's user id.
         user: UserId,
-        /// The account's row. Its sessions are ignored.
+        /// The state row of the imported account. Any sign-in sessions in the row are ignored.
         row: UserRow,
     },
     /// Imports the ownership of an account name, on the shard that stores that name.
@@ -136,7 +136,7 @@ pub struct ImportedRecord {
     pub import: ImportId,
     /// The record's seq_id.
     pub seq: SeqId,
-    /// The number of messages that count towards unread totals, up to and including this record.
+    /// The number of the conversation's messages that can count as unread, up to and including this record.
     pub ordinal: Ordinal,
     /// The record's kind.
     pub kind: RecordKind,

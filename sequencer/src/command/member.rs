@@ -1,4 +1,4 @@
-//! Commands for one member's cursors and per-conversation settings.
+//! Commands that change one member's delivered and read positions (cursors), and their own settings for a conversation.
 
 use std::sync::Arc;
 

@@ -104,7 +104,7 @@ pub enum Command {
         looks: Vec<String>,
         /// The account's initial data.
         seed: AccountSeed,
-        /// Idempotency key: a retry gets the same result.
+        /// The request's idempotency key. A retry with the same key gets the same result.
         request: ClientMsgId,
     },
     /// Opens (or renews) a session, on the shard that stores the account.

@@ -43,7 +43,7 @@ impl AckTracker {
         *newest = acknowledged.max(*newest);
     }
 
-    /// The latest position that a replica has acknowledged.
+    /// The latest Raft log position that `replica` has acknowledged.
     pub(crate) fn acknowledged_by(&self, replica: ReplicaId) -> Acknowledged {
         self.0.lock().get(&replica).copied().unwrap_or_default()
     }

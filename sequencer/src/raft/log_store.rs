@@ -95,7 +95,7 @@ impl LogStore {
         runtime::blocking(move || journal.read(shard, range, bytes_max)).await?.map_err(io::Error::other)
     }
 
-    /// Streams all of `range`, reading it in batches on demand.
+    /// Streams all log entries in `range`, reading them in batches on demand.
     fn stream(&self, range: Range<LogIndex>) -> impl Stream<Item = io::Result<RaftEntry>> + Send + use<> {
         let walk = EntryCursor { log: self.clone(), rest: range, read: VecDeque::new() };
         stream::unfold(walk, async |mut walk| walk.next().await.map(|item| (item, walk)))
@@ -236,7 +236,8 @@ pub(crate) async fn run_until_durable(start: impl FnOnce(Completion)) -> io::Res
     wait.await.map_err(|_| io::Error::other("the journal has stopped"))?
 }
 
-/// Returns whichever of `committed` and `last` has the lower index.
+/// Limits the committed position to the end of the log: returns whichever of the log ids `committed` and `last` has the
+/// lower index.
 fn clamp_committed_to_log_end(committed: Option<LogId>, last: Option<LogId>) -> Option<LogId> {
     let (committed, last) = (committed?, last?);
     Some(if committed.index <= last.index { committed } else { last })

@@ -37,7 +37,8 @@ use crate::raft::types::RaftVote;
 use crate::raft::witness::{ReplicaReport, WitnessAnswers};
 use crate::{Error, Result, runtime};
 
-/// Timeout for each round of queries. A running node responds within a few milliseconds.
+/// Timeout for each round of queries that ask the peers which log entries this replica has acknowledged. A running node
+/// responds within a few milliseconds.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Delay before the peers are asked again after too few responded.
 const RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -208,7 +208,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Builds the snapshot as of the moment when the builder was created.
+/// Builds a Raft snapshot of the shard as it was when this builder was created.
 pub(crate) struct ManifestSnapshotBuilder {
     built: (RaftSnapshotMeta, SnapshotContents),
     unsealed: UnsealedSnapshotCell,

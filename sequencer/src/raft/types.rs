@@ -52,9 +52,9 @@ pub(crate) type RaftEntry = openraft::alias::EntryOf<TypeConfig>;
 pub(crate) type RaftPayload = openraft::alias::EntryPayloadOf<TypeConfig>;
 /// A log id as openraft sees it.
 pub(crate) type RaftLogId = openraft::alias::LogIdOf<TypeConfig>;
-/// A vote as openraft sees it.
+/// openraft's type for a Raft vote.
 pub(crate) type RaftVote = openraft::alias::VoteOf<TypeConfig>;
-/// The leader id inside a log id.
+/// openraft's type for the part of a Raft log id that identifies the leader.
 pub(crate) type RaftLeader = openraft::alias::CommittedLeaderIdOf<TypeConfig>;
 /// A group's membership.
 pub(crate) type RaftMembership = openraft::Membership<u64, BasicNode>;

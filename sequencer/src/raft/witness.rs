@@ -38,7 +38,7 @@ pub(crate) struct ReplicaReport {
     pub(crate) generation: Option<u32>,
     /// The voters of the newest membership in the replica's log.
     pub(crate) voter_sets: VoterSets,
-    /// The last entry applied. `None` unless the replica is running and intact.
+    /// The index of the last log entry that the replica has applied. `None` unless the replica is running and intact.
     pub(crate) applied: Option<LogIndex>,
 }
 

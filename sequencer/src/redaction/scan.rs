@@ -1,4 +1,4 @@
-//! Scans a range of a segment for records that still have their bodies.
+//! Scans a range of a segment file for records whose bodies have not been removed.
 
 use logstore::id::{ConversationId, SeqId};
 use logstore::segment::{PageEnd, PageRequest, SealedRecord, Segment};

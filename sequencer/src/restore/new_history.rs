@@ -32,7 +32,7 @@ use crate::{Command, Error, Result};
 const PROCESS_METADATA_PREFIXES: [&str; 3] = ["node/", "core/", "gateway/"];
 /// The placeholder node id recorded for a media file that is in a store shared by all nodes.
 const SHARED_MEDIA_STORE: NodeId = NodeId(0);
-/// The number of media rows read per scan.
+/// The number of media files' state rows that are read in one step of a scan.
 const ROWS_PER_SCAN: usize = 4096;
 /// Changed media rows are written to a segment once there are this many, to bound memory use.
 const CHANGED_ROWS_MAX: usize = 100_000;

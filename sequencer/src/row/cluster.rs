@@ -52,7 +52,7 @@ pub struct NodeRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum NodeState {
-    /// The node is copying the shards, and does not vote.
+    /// The node is joining the cluster. It is copying the shards' data, and does not vote in their Raft groups.
     Joining,
     /// The node is in service.
     Active,

@@ -116,7 +116,8 @@ impl Key {
     }
 }
 
-/// A synthetic conversation id for an account name. Its bucket determines the shard that stores the name's claim.
+/// Returns a synthetic conversation id for an account name. The id's hash bucket determines which shard stores the
+/// reservation of that name.
 pub fn name_home(name: &str) -> ConversationId {
     ConversationId::group(xxhash_rust::xxh3::xxh3_64(name.as_bytes()) & (ConversationId::ID_LIMIT - 1))
 }

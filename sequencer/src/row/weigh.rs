@@ -39,7 +39,7 @@ impl Weigh for UserRow {
     }
 }
 
-/// Counts the heap memory of the name, which is stored as the row's key.
+/// Counts the heap memory of the account name, which is stored as the row's key.
 impl Weigh for NameRow {
     fn heap_bytes(&self) -> usize {
         32

@@ -46,7 +46,8 @@ impl InFlightWindow {
         requests.then(move |request| encode_when_window_has_room(room.clone(), to, request))
     }
 
-    /// Decodes the responses, stopping after the first error.
+    /// Decodes the stream of responses to Raft append requests from the replica `to`. The stream ends after the first
+    /// error.
     pub(super) fn decode_responses(
         self,
         to: Replica,
@@ -83,7 +84,7 @@ fn encode_when_window_has_room(room: Arc<Semaphore>, to: Replica, request: Appen
     .boxed()
 }
 
-/// The receiving side of an append stream.
+/// The receiving side of a stream of Raft append requests: it yields the peer's responses.
 struct AppendResponses {
     to: Replica,
     window: InFlightWindow,

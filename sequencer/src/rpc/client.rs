@@ -69,7 +69,7 @@ pub(super) struct LazyChannel {
 }
 
 impl RpcClient {
-    /// Creates the client without connecting.
+    /// Creates an RPC client for calls to other nodes, but does not connect yet. `us` is this node's identity.
     pub(crate) fn new(us: &Arc<ClusterIdentity>) -> crate::Result<RpcClient> {
         let segment_rate = Arc::new(AtomicU64::new(MOVE_BYTES_PER_SECOND));
         let ways = Connections::new(us, &segment_rate)?;

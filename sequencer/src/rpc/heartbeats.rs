@@ -155,7 +155,7 @@ impl HeartbeatStream {
     }
 
     fn assign_heartbeat_numbers(&mut self, beats: BTreeMap<ShardId, QueuedHeartbeat>) -> Vec<Heartbeat> {
-        // Forget the callers that have timed out.
+        // Drop the heartbeats in flight whose callers have timed out and no longer wait for a response.
         self.in_flight.retain(|_, answer| !answer.is_closed());
         let mut number = |(shard, QueuedHeartbeat { generation, append, answer })| {
             self.numbers += 1;

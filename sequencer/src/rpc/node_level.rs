@@ -46,12 +46,12 @@ impl NodeLevel {
         NodeLevel(Arc::new(NodeLevelState { level: watch::Sender::new(level), store: Mutex::new(Box::new(store)) }))
     }
 
-    /// Creates a holder for the node's format level that starts at level 1 and is not persisted.
+    /// Creates a `NodeLevel` (the node's storage format version) that starts at level 1 and is never written to disk.
     pub(crate) fn in_memory() -> NodeLevel {
         NodeLevel::new(Level::FIRST, |_| Ok(()))
     }
 
-    /// The node's current format level.
+    /// The node's current storage format level (version).
     pub fn get(&self) -> Level {
         *self.0.level.borrow()
     }

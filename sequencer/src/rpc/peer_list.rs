@@ -61,7 +61,7 @@ struct DirectoryState {
     /// Counts the changes of `list` and `announced`.
     revision: AtomicU64,
     store: Box<StorePeers>,
-    /// The version of the peer list that is stored on disk.
+    /// The version number of the copy of the peer list that is stored on disk.
     stored_version: AtomicU64,
     /// A lock that is held while a peer list is written to disk. It contains the last list version that could not be
     /// written.
@@ -69,7 +69,8 @@ struct DirectoryState {
 }
 
 impl PeerDirectory {
-    /// Starts with `list`, which is already stored. `store` persists each newer list.
+    /// Creates the peer directory with `list` as its initial peer list, which is already stored on disk. The callback
+    /// `store` persists each newer list.
     pub(crate) fn new(list: PeerList, store: Box<StorePeers>) -> PeerDirectory {
         PeerDirectory(Arc::new(DirectoryState {
             stored_version: AtomicU64::new(list.version),

@@ -73,8 +73,8 @@ impl ProposalSender {
     }
 }
 
-/// Sends queued proposals over a stream. Opens the stream when a proposal is queued, and reopens it if it breaks.
-/// Returns once all senders of `queue` (handed out by `queue`) are dropped.
+/// Sends queued proposals to a peer over a stream. Opens the stream when a proposal is queued, and reopens it if it
+/// breaks. Returns once all sending ends of the channel `queue` have been dropped.
 async fn run_sender(line: LazyChannel, mut queue: mpsc::Receiver<QueuedProposal>) {
     let mut waiting = Vec::new();
     while queue.recv_many(&mut waiting, BATCH_PROPOSALS_MAX).await > 0 {

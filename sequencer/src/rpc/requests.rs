@@ -24,7 +24,7 @@ pub(crate) struct RequestHandler {
 }
 
 impl RequestHandler {
-    /// Installs the handler. Only the first call has an effect.
+    /// Installs the handler that answers requests from other nodes. Only the first call has an effect.
     pub(crate) fn set_handler(&self, answers: Box<Answers>) {
         let _ = self.answers.set(answers);
     }

@@ -50,7 +50,7 @@ use crate::rpc::codec::raft::{
 };
 use crate::{Clock, Malformed};
 
-/// Maximum concurrent streams from one node, which needs one per shard and a few more.
+/// Maximum number of concurrent RPC streams from one node. A node needs one stream per shard, plus a few more.
 const STREAMS_MAX: u32 = 4096;
 /// Maximum heartbeats from one stream that are handled concurrently. It exceeds the number of shards on a node.
 const CONCURRENT_HEARTBEATS_MAX: usize = 4096;

@@ -231,7 +231,7 @@ impl SimulationState {
         Waker::from(Arc::new(TaskWaker { id, ready: self.ready.clone() }))
     }
 
-    /// Drops the matching tasks, in the order in which they were started.
+    /// Drops the simulated tasks for which `is_hit` returns true, in the order in which they were started.
     fn drop_tasks(&self, is_hit: impl Fn(&SimulatedTask) -> bool) {
         let hit: Vec<TaskId> = self.tasks.borrow().iter().filter(|(_, task)| is_hit(task)).map(|(id, _)| *id).collect();
         for id in hit {

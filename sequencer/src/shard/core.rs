@@ -350,7 +350,7 @@ impl ShardCore {
             std::mem::replace(held, (state, Records::above(sealed)))
         };
         self.stored.increment(stored.saturating_sub(before.0.stored()));
-        // This may free millions of rows, so do not make Raft wait for it.
+        // Dropping the old state may free millions of rows, so do it in the background instead of making Raft wait.
         runtime::drop_in_background(Some(before));
         self.generation_bytes.store(0, Ordering::Relaxed);
         self.sealing.replace_state(published, checkpoint, unneeded);

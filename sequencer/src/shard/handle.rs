@@ -167,7 +167,7 @@ impl Shard {
         self.clock.now().max(self.read(|state, _| state.time()))
     }
 
-    /// The last entry applied.
+    /// The index of the last log entry that this replica has applied.
     pub fn applied(&self) -> LogIndex {
         self.core.applied()
     }

@@ -32,7 +32,7 @@ impl Shard {
 }
 
 impl Sequencer {
-    /// The lowest format level among the replicas on this node.
+    /// The lowest storage format level (version) among the shard replicas on this node.
     pub fn level(&self) -> Level {
         self.shards.iter().map(|shard| shard.level()).min().unwrap_or_default()
     }

@@ -69,7 +69,7 @@ impl RowPrefetcher {
         }
     }
 
-    /// The source of rows that are not in memory.
+    /// The source from which state rows are loaded when they are not in memory.
     pub(crate) fn source(&self) -> &Arc<dyn StateSource> {
         &self.source
     }
@@ -128,7 +128,8 @@ impl ShardCore {
         looked.0.has_rows_in_memory(payload) || self.prefetcher().stage.lock().prefetch.ready(index, payload, &looked.0)
     }
 
-    /// Runs all pending loads on the calling thread. After a failure, the shard is unusable.
+    /// Loads all state rows that are waiting to be prefetched, on the calling thread. If this fails, the shard is
+    /// unusable.
     pub(crate) fn load_rows_blocking(&self) -> std::io::Result<()> {
         while let Some(job) = self.prefetcher().next_load() {
             let loaded = job.run()?;

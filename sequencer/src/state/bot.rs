@@ -50,7 +50,7 @@ impl ShardState {
         self.notify_own_devices(bot, UserId(0), out);
     }
 
-    /// On the owner's home shard: removes the bot from their list.
+    /// Removes a bot from its owner's list of bots. Runs on the shard that stores the owner's account.
     pub(super) fn remove_owned_bot(&mut self, bot: UserId, owner: UserId, out: &mut Applied) {
         let Ok(row) = self.account(owner) else { return };
         let owned = row.person().bots.owned();

@@ -229,7 +229,7 @@ impl ShardState {
         &self.own.erasures
     }
 
-    /// The multi-command operations in progress.
+    /// The operations that take several commands, and that have begun but not yet finished.
     pub fn unfinished(&self) -> &Unfinished {
         &self.own.unfinished
     }

@@ -35,7 +35,7 @@ const AVERAGE_ROW_BYTES: usize = 128;
 /// The source of a shard's rows that are not in memory.
 pub struct SealedRows {
     shard: ShardId,
-    /// The size of redb's cache for the store.
+    /// The size, in bytes, of the cache of the redb database that holds the shard's on-disk state store.
     store_memory_bytes: usize,
     view: RwLock<RowSources>,
 }
@@ -139,7 +139,8 @@ impl SealedRows {
         }
     }
 
-    /// Stops using the state store `unreadable`, unless another has replaced it already.
+    /// Stops using the given state store, which was found to be unreadable. Does nothing if another store has already
+    /// replaced it.
     pub(crate) fn discard_unreadable_store(&self, unreadable: &Arc<StateCache>, error: &Error) {
         let mut view = self.view.write();
         if view.store.as_ref().is_some_and(|store| Arc::ptr_eq(store, unreadable)) {

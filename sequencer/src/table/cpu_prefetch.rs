@@ -59,7 +59,7 @@ impl PrefetchTarget {
         }
     }
 
-    /// Prefetches all cache lines of the row.
+    /// Prefetches all of the row's memory into the CPU cache.
     pub fn prefetch(&self) {
         prefetch_lines(self.first, self.bytes);
     }

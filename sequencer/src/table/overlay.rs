@@ -80,7 +80,7 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         (self.current.row_bytes(), layers.map(Sharded::allocated_bytes).sum::<usize>() + below)
     }
 
-    /// Whether any row was ever evicted.
+    /// Whether any row of this table has ever been evicted from memory.
     pub fn has_evicted(&self) -> bool {
         self.sweeper.has_evicted
     }

@@ -30,7 +30,7 @@ impl<V> CachedRow<V> {
         CachedRow { row, merit: AtomicU8::new(PRIORITY_MAX / 2) }
     }
 
-    /// Returns the row and marks it as used.
+    /// Returns the cached row, and marks it as recently used so that it is less likely to be evicted.
     pub fn used(&self) -> &V {
         // Write only if the value changes, because a write invalidates the cache line for readers on other cores.
         if self.merit.load(Ordering::Relaxed) != PRIORITY_MAX {

@@ -254,7 +254,8 @@ fn file_name(profile: &str) -> String {
     name
 }
 
-/// The inverse of [`file_name`]. Returns `None` if the file is not a profile.
+/// Returns the name of the profile that a file belongs to, or `None` if the file is not a profile. The inverse of
+/// [`file_name`].
 fn profile_name_from_file_name(file: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(file.len());
     let mut rest = file.as_bytes();

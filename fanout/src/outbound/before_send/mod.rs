@@ -51,7 +51,7 @@ pub struct Question {
 /// The hook's decision on a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The message may be appended.
+    /// The pre-send hook allows the message to be appended to its conversation.
     Allow,
     /// The message is rejected.
     Refuse {

@@ -47,7 +47,7 @@ pub(crate) struct LogReader {
 /// Selects which missed records a log consumer (push notifications or a webhook) needs to read when it catches up.
 #[derive(Clone, Copy, Debug)]
 struct RecordFilter {
-    /// Records older than this time may be skipped.
+    /// Records older than this time need not be read when the log follower catches up.
     since: TimeMs,
     /// If set, conversations that this user was never in may be skipped.
     member: Option<UserId>,

@@ -40,7 +40,7 @@ pub enum Http {
     Two,
 }
 
-/// Limits on requests and responses.
+/// Limits on the outbound HTTP client's requests and on their responses.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
     /// Maximum number of requests in flight. Further requests wait.

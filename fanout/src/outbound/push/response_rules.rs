@@ -10,10 +10,10 @@ use crate::outbound::http::response::HttpResponse;
 /// Wildcard that matches any value.
 const WILDCARD: &str = "*";
 
-/// A condition on a response.
+/// A condition that a push provider's HTTP response can match.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Rule {
-    /// The response has this status.
+    /// The push provider's response has this HTTP status code.
     Status(u16),
     /// The field at this path has this value, compared as text.
     Field(String, String),

@@ -64,7 +64,7 @@ pub(crate) enum Escaping {
     Header,
     /// A JSON string.
     Json,
-    /// Text that will be hashed. Nothing is escaped.
+    /// The template's output will be hashed, so placeholder values are not escaped.
     Digest,
 }
 

@@ -46,7 +46,8 @@ struct CachedToken {
 }
 
 impl TokenCache {
-    /// Returns the cached token, or runs `login` if there is no valid one.
+    /// Returns the cached access token for the push provider. If there is no valid one, calls `login` to obtain a new
+    /// one.
     pub async fn token(
         &self,
         now: TimeMs,
@@ -88,7 +89,8 @@ impl CacheState {
     fn store_login_result(&mut self, now: TimeMs, outcome: Result<GrantedToken, Pushed>) -> Result<Secret, Pushed> {
         match outcome {
             Ok(GrantedToken { token, lasts }) => {
-                // Renew the token no earlier than halfway through its lifetime, even if it is short-lived.
+                // Renew the token `RENEWAL_MARGIN` before it expires, but no earlier than halfway through its lifetime,
+                // so that a short-lived token is still reused.
                 let good = lasts.saturating_sub(RENEWAL_MARGIN).max(lasts / 2);
                 let until = TimeMs(now.0.saturating_add(u64::try_from(good.as_millis()).unwrap_or(u64::MAX)));
                 *self =

@@ -63,12 +63,12 @@ const BOT_HOOKS_MAX: usize = 32;
 const _: () = assert!(1 + HOOKS_MAX + BOT_HOOKS_MAX <= Followers::MAX);
 /// Maximum combined size of URL and secret, because a hook must fit in one cluster metadata value.
 pub(crate) const URL_AND_SECRET_BYTES_MAX: usize = 900;
-/// Polling interval for changes to the set of hooks.
+/// The interval between checks for changes to the set of webhooks.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A client for one webhook receiver.
 pub trait Post: Send + Sync {
-    /// Delivers a body. The same body may be delivered more than once.
+    /// Delivers one request body to the webhook's receiver. The same body may be delivered more than once.
     fn post(&self, body: Bytes) -> BoxFuture<'_, Pushed>;
 
     /// Like `post`, but also returns the details of the response, such as the HTTP status.
@@ -96,7 +96,7 @@ pub trait Outside: Send + Sync {
     /// reach.
     fn receiver_of_user(&self, name: &str, url: &str, secret: &str) -> Result<Arc<dyn Post>, String>;
 
-    /// Encodes the payload for a shard's records.
+    /// Encodes the body of a webhook request that reports these records of a shard.
     fn records(&self, told: &WebhookEvent<'_>, records: &[Record]) -> Bytes;
 
     /// Encodes the webhook payload that reports users' presence (online status) as of `now`.
@@ -388,7 +388,7 @@ impl Hooks {
         }
     }
 
-    /// Starts and stops delivery tasks to match the current set of hooks.
+    /// Starts and stops delivery tasks so that they match the webhooks that currently exist.
     fn reconcile_tasks(&self) {
         let hooks = self.all_hooks();
         let mut running = self.running.lock();

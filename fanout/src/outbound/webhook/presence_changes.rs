@@ -39,7 +39,8 @@ impl PresenceChanges {
         PresenceChanges { is_wanted: wanted.presence, known: Mutex::default(), grown: Notify::new() }
     }
 
-    /// Records these users' current presence.
+    /// Records the current presence (online or offline) of each user in `presences`. Does nothing if the webhook does
+    /// not receive presence events.
     pub fn note(&self, presences: &[Presence]) {
         if !self.is_wanted {
             return;

@@ -233,7 +233,7 @@ impl HookSender {
         Err(delay)
     }
 
-    /// Disables the hook on all nodes, and returns whether that succeeded.
+    /// Disables the webhook on all nodes, and returns whether that succeeded.
     async fn disable(&self, position: Option<&str>) -> bool {
         let is_disabled = self.disabled.set().await.is_ok();
         if is_disabled {

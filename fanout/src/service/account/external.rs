@@ -21,7 +21,8 @@ use crate::{Code, Limits, RequestError};
 const NAME_SUFFIX_BYTES: usize = 7;
 
 impl Accounts {
-    /// Opens a session in an external identity's account, creating the account if there is none and that is allowed.
+    /// Opens a session in the account that belongs to an external identity. If there is no such account, creates one,
+    /// provided that this is allowed.
     pub async fn sign_in_as(&self, identity: &Identity) -> Result<SessionGrant, RequestError> {
         let claim = identity_key(&identity.issuer, &identity.subject);
         let user = match self.find_bound_account(&claim).await? {
@@ -144,7 +145,8 @@ fn identity_already_linked_error() -> RequestError {
     RequestError::new(Code::NameTaken, "this external identity is already linked to another account")
 }
 
-/// The error for a deleted account. Deletion is permanent, and the identity stays bound to it.
+/// The error for a sign-in with an external identity whose account was deleted. Deletion is permanent, and the identity
+/// stays bound to the deleted account.
 fn account_deleted() -> RequestError {
     RequestError::new(Code::NoSuchUser, "the account of this user has been deleted")
 }

@@ -25,7 +25,8 @@ use crate::scheduling::idle_pool::IdlePriorityThread;
 use crate::text::normalize_password;
 use crate::{Code, Limits, RequestError};
 
-/// Retry delay when the queue is full: about the time to hash a full queue.
+/// The retry delay given to a client when the password hashing queue is full. It is about the time needed to hash every
+/// password in a full queue.
 const BUSY_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How long a password hash waits for an idle CPU: ten times the duration of a hash. If no CPU becomes idle in that
 /// time, all are saturated.

@@ -43,7 +43,7 @@ pub struct TrimDone {
 pub struct ErasureStatus {
     /// The shard.
     pub shard: ShardId,
-    /// The user whose messages are erased, and up to which point.
+    /// The user whose messages are being erased, and the log index up to which they are erased.
     pub erasure: Erasure,
     /// A human-readable description of what the erasure is waiting for.
     pub waits_for: &'static str,

@@ -36,7 +36,8 @@ const SWEEP_DURATION_MAX: Duration = Duration::from_secs(600);
 /// The default retention for conversations without their own setting, and how often the job runs.
 #[derive(Clone, Copy, Debug)]
 pub struct RetentionPolicy {
-    /// The retention of conversations without their own setting. If both of its limits are 0, everything is kept.
+    /// The retention policy for conversations that have no policy of their own. If both of its limits are 0, all
+    /// records are kept.
     pub default: Retention,
     /// The interval between runs of the retention job.
     pub every: Duration,

@@ -88,7 +88,8 @@ struct ConversationView {
 }
 
 impl Services {
-    /// Explains record `seq` of a conversation, or its newest record if `seq` is 0.
+    /// Gathers the facts that explain to an operator what happened to record `seq` of a conversation, or to its newest
+    /// record if `seq` is 0.
     pub async fn explain(
         &self,
         conversation: ConversationId,

@@ -30,7 +30,7 @@ impl Groups {
     }
 }
 
-/// A batch of members to remove.
+/// A batch of members to remove from a group that is being dissolved.
 struct RemovalBatch {
     owner: UserId,
     /// The members to remove. The owner is in the last batch, so that the group keeps its owner until everyone else is

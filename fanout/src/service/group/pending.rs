@@ -23,7 +23,7 @@ const SYSTEM_LOG_PAGES_MAX: usize = 20;
 /// The numbers of group invitations and join requests that await a user's answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Unanswered {
-    /// Groups that the user is invited to.
+    /// The number of groups that the user is invited to.
     pub invitations: u32,
     /// Join requests to groups that the user owns or administers.
     pub requests: u32,

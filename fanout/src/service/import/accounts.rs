@@ -118,7 +118,8 @@ async fn import_on_shard(core: Arc<Core>, shard: Arc<Shard>, claims: Vec<NameCla
 type ClaimResponse = (usize, Result<UserId, RequestError>);
 type ClaimWithResult = (NameClaim, Result<UserId, RequestError>);
 
-/// Splits off the names that are taken, or confusable with a taken name.
+/// Separates the name reservations that can be answered at once, because the name is taken or looks like a taken name,
+/// from those that still have to be made.
 async fn split_off_taken_names(core: &Core, claims: Vec<NameClaim>) -> (Vec<ClaimResponse>, Vec<NameClaim>) {
     let asked: Vec<Vec<String>> = claims.iter().map(|claim| name_lookup_keys(&claim.name, &core.limits)).collect();
     let holders = match find_accounts_by_name_keys(core, &asked).await {

@@ -126,7 +126,7 @@ fn check_name(name: &str) -> Result<(), String> {
     }
 }
 
-/// Control characters, line separators, deprecated format characters and annotation delimiters.
+/// Whether `c` is a control character, a line separator, a deprecated format character or an annotation delimiter.
 fn is_control(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}' | '\u{2029}' | '\u{206a}'..='\u{206f}' | '\u{fff9}'..='\u{fffb}')
 }

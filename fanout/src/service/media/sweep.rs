@@ -168,7 +168,8 @@ impl Media {
             match shard.history(conversation, seq, seq, 1, usize::MAX).await.map_err(RequestError::from) {
                 Ok(found) if found.iter().any(|record| extras::references_media(record, media)) => {}
                 Ok(_) => gone.push((conversation, seq)),
-                // A corrupt message might still refer to the file, so keep its reference.
+                // The message is corrupt and cannot be read. It might still refer to the media file, so keep its
+                // reference to the file.
                 Err(fault) if fault.code == Code::Damaged => {}
                 Err(fault) => return Err(fault),
             }

@@ -13,7 +13,7 @@ use hashbrown::HashMap;
 use logstore::id::{TimeMs, UserId};
 use sequencer::state::PushToken;
 
-/// Debounce delay, so that reading several conversations in a row causes one update.
+/// The delay before a badge update is sent, so that reading several conversations in a row causes only one update.
 const DEBOUNCE_MS: u64 = 5000;
 /// Minimum interval between two recounts of a user's unread messages. Some users always have unread messages, and every
 /// recount has to count all of them.

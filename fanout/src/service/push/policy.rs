@@ -37,7 +37,7 @@ pub(super) struct UserState {
     pub gone_ms: u64,
     /// The message's age.
     pub age_ms: u64,
-    /// The maximum age of a message that still causes a notification.
+    /// The maximum age of a message, in milliseconds, for which a push notification is still sent.
     pub age_ms_max: u64,
     /// A connection that sends nothing is closed after this long. Until then, a user who has lost their connection
     /// still appears to be online.
@@ -55,7 +55,7 @@ pub(super) enum PushVerdict {
     Leave(SkipReason),
 }
 
-/// The reason that no notification is sent.
+/// The reason why no push notification is sent for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SkipReason {
     /// The user is not, or is no longer, someone who should be notified of the message.
@@ -64,7 +64,7 @@ pub(super) enum SkipReason {
     Reached,
     /// The user is active on one of their devices.
     Present,
-    /// The message is too old.
+    /// No notification is sent, because the message is too old.
     Old,
     /// The message has been removed.
     Removed,
@@ -73,7 +73,7 @@ pub(super) enum SkipReason {
 }
 
 impl SkipReason {
-    /// The label used in metrics.
+    /// Returns the name of this reason for skipping a notification, for use as a metric label.
     pub fn name(self) -> &'static str {
         match self {
             SkipReason::NotHis => "not_his",

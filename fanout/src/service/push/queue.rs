@@ -114,7 +114,7 @@ impl Queue {
         });
     }
 
-    /// Puts an in-flight notification back in the queue, to be retried at `at`.
+    /// Puts a notification that was being sent back in the queue, to be retried at the time `at`.
     pub fn schedule_retry(&mut self, call: PendingPush, at: TimeMs) {
         self.requeue(call, at, None);
     }
@@ -143,7 +143,7 @@ impl Queue {
         });
     }
 
-    /// When the next queue entry is due.
+    /// The time at which the next entry in the push notification queue is due.
     pub fn next_due(&self) -> Option<TimeMs> {
         self.due.first().map(|(due, _)| *due)
     }

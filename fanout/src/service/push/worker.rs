@@ -69,8 +69,8 @@ pub struct PushOptions {
 
 impl Default for PushOptions {
     fn default() -> PushOptions {
-        // The delay must cover the time that a failed node's gateways need to switch to another node, which is at most
-        // two seconds.
+        // The delay `settles` must be at least as long as a failed node's gateways need to switch to another node,
+        // which is at most two seconds.
         PushOptions { settles: Duration::from_secs(5) }
     }
 }

@@ -16,7 +16,7 @@ pub fn changes_to_wire(changes: &Changes) -> Option<proto::Changes> {
     })
 }
 
-/// The inverse of [`changes_to_wire`].
+/// Decodes a message's edit and reaction state from its protobuf form. The inverse of [`changes_to_wire`].
 pub fn changes_from_wire(changes: proto::Changes) -> Changes {
     Changes {
         edits: changes.edits,

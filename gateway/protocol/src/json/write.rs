@@ -92,7 +92,8 @@ enum RawValue<'a> {
     Bytes(&'a [u8]),
 }
 
-/// All values of one field. For a singular field, the last one wins.
+/// All values that a protobuf message contains for one field. If the field is not a repeated field, only the last value
+/// counts.
 type FieldValues<'a> = SmallVec<[RawValue<'a>; 1]>;
 
 impl MessageLayout {

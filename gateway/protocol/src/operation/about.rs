@@ -5,7 +5,7 @@ use skein_model::Code;
 /// The callers allowed to request an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Who {
-    /// Anybody, even before `hello`.
+    /// Any client may request the operation, even before the `hello` handshake.
     Anybody,
     /// Any signed-in user, or an administrator.
     User,

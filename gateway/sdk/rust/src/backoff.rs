@@ -11,7 +11,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Delays start at `base` and are capped at `max`.
+    /// Creates an exponential backoff whose retry delays start at `base` and are capped at `max`.
     pub fn new(base: Duration, max: Duration) -> Backoff {
         Backoff { base, max, failures: 0 }
     }

@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use skein_ids::{ClientMsgId, TimeMs};
 use uuid::{NoContext, Timestamp, Uuid};
 
-/// The offset between the local clock and the server's.
+/// A clock that follows the server's time, by keeping the offset between the local clock and the server's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MessageClock {
     offset_ms: i64,

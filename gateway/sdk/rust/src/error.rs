@@ -105,7 +105,7 @@ impl Refusal {
         Code::from_number(self.number)
     }
 
-    /// The code's documented name.
+    /// The error code's documented name.
     pub fn name(&self) -> &'static str {
         self.code().map_or("error", Code::name)
     }

@@ -72,7 +72,7 @@ impl Tls {
         TlsConnector::from(self.config.clone()).connect(name, stream).await.map_err(|error| {
             match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
                 Some(error) => problem(classify_tls_error(error)),
-                // This is a network failure, not a TLS failure, so a retry may succeed.
+                // The error is a network failure rather than a TLS failure, so a retry may succeed.
                 None => Error::Unreachable { server: server.to_owned(), reason: error.to_string() },
             }
         })

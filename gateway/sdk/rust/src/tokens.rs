@@ -17,7 +17,7 @@ type RefreshCallback = Box<dyn Fn(&Tokens) + Send + Sync>;
 pub struct RefreshingTokens {
     server: String,
     options: Options,
-    /// Locked during a refresh, because a refresh token can be exchanged only once.
+    /// The current tokens. The lock is held during a refresh, because a refresh token can be exchanged only once.
     current: Mutex<Tokens>,
     on_refresh: RefreshCallback,
 }

@@ -85,7 +85,8 @@ pub(super) async fn query_peers<T: Message + Default>(
     query_each_peer(core, operation, body).await.into_iter().filter_map(|(_, answer)| answer).collect()
 }
 
-/// Like `query_peers`, with one result per node. `None` means that the node did not respond in time.
+/// Like `query_peers`, but returns a separate result for each queried node. A result of `None` means that the node did
+/// not respond in time.
 pub(super) async fn query_each_peer<T: Message + Default>(
     core: &LocalCore,
     operation: Operation,

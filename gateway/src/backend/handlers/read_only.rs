@@ -7,7 +7,7 @@ use super::Answer;
 use crate::backend::local::LocalCore;
 use crate::wire::operation::{Effect, Operation};
 
-/// Refuses a write operation before it has any effect.
+/// Refuses `operation` if it is a write and the node is read-only. The check runs before the operation has any effect.
 pub(super) fn refuse_writes(core: &LocalCore, operation: Operation) -> Result<(), RequestError> {
     if core.sequencer().is_read_only() && operation.about().effect != Effect::Reads {
         let what =

@@ -18,7 +18,7 @@ pub(crate) struct Listing {
     pub(crate) zone: String,
     /// The networks whose clients should prefer this gateway.
     pub(crate) networks: Vec<Network>,
-    /// The gateway's capacity, relative to that of the others.
+    /// The gateway's capacity, relative to that of the other gateways.
     pub(crate) weight: u32,
     pub(crate) connections: u64,
     /// How fast the gateway's number of connections has recently grown, in connections per second.

@@ -48,7 +48,7 @@ pub(crate) struct Handshake {
     pub(crate) address: SocketAddr,
     /// The core's node id.
     pub(crate) node: NodeId,
-    /// The cluster's history id.
+    /// The cluster's history id, which identifies the timeline of its data. A restore from backup starts a new one.
     pub(crate) history: HistoryId,
     /// The ids of the core node's shards, in ascending order.
     pub(crate) shards: Arc<[ShardId]>,

@@ -87,7 +87,7 @@ struct PendingRequest {
 enum StreamPhase {
     #[default]
     Open,
-    /// No new requests are accepted. Earlier ones are still answered.
+    /// The stream accepts no new requests, but still answers those that it has already received.
     Finishing,
     Closed,
 }

@@ -38,7 +38,8 @@ pub(super) struct RequestHandler {
     pub(super) checking: Arc<Throttle>,
 }
 
-/// The response to one request: none, one message, or several pieces.
+/// The response to one request, ready to send. It consists of no message, one message, or several messages that each
+/// carry a part of it.
 pub(super) struct ReadyResponse {
     pub(super) answers: Vec<proto::Answer>,
     /// The guard that counts the request as in progress, and the request's semaphore permit, if any. Both are released

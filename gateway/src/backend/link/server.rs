@@ -56,7 +56,7 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long stopping waits for connections to close.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Accepts gateways until it is stopped or dropped.
+/// A core node's server for links from gateways. It accepts their connections until it is stopped or dropped.
 pub(crate) struct LinkServer {
     served: Arc<ServerState>,
     address: Option<SocketAddr>,

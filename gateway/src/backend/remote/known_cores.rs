@@ -6,7 +6,7 @@ use rand::seq::SliceRandom;
 
 use crate::backend::link::CoreAddress;
 
-/// The core nodes that a gateway knows.
+/// The core nodes (those that store shards) that a standalone gateway knows about.
 #[derive(Clone)]
 pub(super) struct KnownCores {
     seeds: Vec<CoreAddress>,

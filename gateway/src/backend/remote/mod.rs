@@ -333,8 +333,8 @@ impl<G: GatewayHandle> Core for RemoteCore<G> {
     }
 
     fn register_device(self: Arc<Self>, user: UserId, device: Arc<Device>) {
-        // Without a link there is nothing to do: all devices are registered when the gateway connects to the next core
-        // node.
+        // If there is no link to a core node, nothing needs to be sent: all devices are registered when the gateway
+        // connects to the next core node.
         if let Some(link) = self.current_link() {
             link.register_device(user, &device, self.credential(device.connection));
         }

@@ -63,7 +63,7 @@ struct Route<L> {
     better_since: Option<Instant>,
 }
 
-/// The messages of one request that share a route.
+/// The messages of one send request that take the same route to a core node.
 struct RouteBatch {
     link: Arc<CoreLink>,
     messages: Vec<Outgoing>,
@@ -109,7 +109,7 @@ impl Routes {
         }
     }
 
-    /// Releases the state of a closed connection that has sent messages.
+    /// Releases the state that was kept for a connection's message sends, once that connection has closed.
     pub(super) fn release_sender_state(&self, connection: ConnectionId) {
         self.state.lock().links.values().flatten().for_each(|link| link.release_sender_state(connection));
     }

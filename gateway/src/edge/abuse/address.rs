@@ -48,7 +48,7 @@ pub(super) struct AddressState {
 /// How much of each of its limits an IP address has used.
 #[derive(Default)]
 pub(super) struct AddressUsage {
-    /// Connections that have not completed `hello`.
+    /// The number of connections from this address that have not yet completed the `hello` handshake.
     pub(super) pending: u64,
     /// The number of connections of each signed-in user.
     users: HashMap<UserId, u32>,

@@ -48,7 +48,7 @@ enum UserLimits {
     Limited(UserId, Arc<Mutex<TrafficBuckets>>),
 }
 
-/// A permit to buffer one large frame on a connection that has not completed the `hello` handshake.
+/// A permit to buffer one large frame on a connection that has not yet completed the `hello` handshake.
 pub(crate) struct LargeFramePermit {
     _of_address: Option<OwnedSemaphorePermit>,
     _of_gateway: Option<OwnedSemaphorePermit>,

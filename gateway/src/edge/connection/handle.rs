@@ -259,7 +259,7 @@ impl Connection {
         self.update(|shared| frame::encode(&mut shared.out, FLAG_PUSH, operation.number(), 0, body));
     }
 
-    /// Closes the connection once the queued output is read. The last frame gives the reason.
+    /// Closes the connection once the client has read the queued output. The last frame gives the reason for closing.
     pub fn close(&self, why: Option<&RequestError>) {
         if let Some(fault) = why {
             self.push(Operation::Closing, &convert::error(fault));
@@ -417,7 +417,7 @@ impl SharedState {
     }
 }
 
-/// A request in flight.
+/// A guard that represents a client's request while it is in flight, that is, not yet answered.
 pub struct InFlight {
     connection: Arc<Connection>,
     bytes: usize,

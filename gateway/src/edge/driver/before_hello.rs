@@ -19,7 +19,7 @@ pub(crate) enum LargeFrameBuffering {
     /// The client may send the rest of the frame arbitrarily slowly, so the connection's driver must get a memory
     /// permit before buffering it.
     NeedPermit,
-    /// The stream has already buffered the whole frame, using a memory permit of its own.
+    /// The stream has already buffered the whole frame under its own memory permit, so no further permit is needed.
     AlreadyBuffered,
 }
 

@@ -20,8 +20,8 @@ use crate::wire::frame::{self, FLAG_PUSH, FLAG_RESPONSE, Header};
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto};
 
-/// How long to wait for confirmation that a session is still valid. After that the client is admitted, and the session
-/// is checked later.
+/// How long to wait for confirmation that a client's sign-in session is still valid. If none arrives in time, the
+/// client is admitted anyway, and the session is checked later.
 pub(super) const SESSION_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a client is told to wait before retrying when this node refuses it because the node is drained (out of
 /// service).

@@ -92,7 +92,7 @@ struct RecoveringConversation {
     is_sent: bool,
 }
 
-/// Messages to forward to the core node together, after all earlier batches.
+/// Messages to forward to the core node together, as one batch. It is forwarded after all earlier batches.
 #[derive(Clone, Debug)]
 pub(super) struct Batch {
     /// Identifies the batch in [`Resends::answered`].
@@ -377,7 +377,8 @@ impl RecoveryState {
         }
     }
 
-    /// Counts one message as answered. Returns whether it was its conversation's last one in flight.
+    /// Counts one of the conversation's in-flight messages as answered. Returns whether the conversation now has no
+    /// more messages in flight.
     fn decrement_in_flight(&mut self, conversation: ConversationId) -> bool {
         let Some(left) = self.in_flight.get_mut(&conversation) else { return false };
         *left -= 1;

@@ -93,7 +93,7 @@ enum ConnectionEvent {
     Finished,
     /// A lagging client has read enough of its queued output that it can be sent the records it missed.
     Drained,
-    /// A deadline has passed.
+    /// One of the connection's deadlines has passed.
     Deadline,
 }
 

@@ -10,7 +10,8 @@ use crate::auth::Purpose;
 /// The error codes that refuse a request because of its credential.
 const CREDENTIAL_ERRORS: [Code; 3] = [Code::Unauthenticated, Code::Forbidden, Code::ScopeMissing];
 
-/// Creates the counters at zero, so that `rate()` sees the first refusals.
+/// Registers the counters of refused admin requests with the value zero, so that Prometheus's `rate()` also counts the
+/// first refusals.
 pub(crate) fn register_admin_refusals() {
     CREDENTIAL_ERRORS.into_iter().for_each(|code| counter_for(code).increment(0));
 }

@@ -23,7 +23,7 @@ use crate::wire::body::{encode, parse};
 use crate::wire::operation::Operation;
 use crate::wire::proto;
 
-/// The result of a session check.
+/// The result of checking whether a client's sign-in session is still valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum SessionStatus {
     /// The user is signed in.

@@ -62,7 +62,7 @@ pub(super) struct JsonRequests {
 pub(super) enum Conversion {
     /// The JSON message was converted to a binary request frame of this many bytes.
     Frame(usize),
-    /// The message was answered with an error.
+    /// The JSON message did not become a request frame, and was answered with an error.
     Refused,
 }
 

@@ -45,7 +45,7 @@ pub enum Operation {
 /// Selects which unsynced data survives a simulated crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Survives {
-    /// No unsynced data survives. File names revert to the last directory sync.
+    /// No unsynced data survives. File names revert to what they were at the last fsync of their directory.
     Nothing,
     /// All unsynced data survives the simulated crash, as it does when the process crashes but the machine keeps
     /// running.
@@ -122,7 +122,7 @@ impl FaultyDisk {
         self.lock_state().capacity = Some(bytes);
     }
 
-    /// Limits every read to this many bytes.
+    /// Limits every read from the simulated disk to `bytes_max` bytes, to test how callers handle short reads.
     pub fn shorten_reads(&self, bytes_max: usize) {
         self.lock_state().read_bytes_max = Some(bytes_max);
     }

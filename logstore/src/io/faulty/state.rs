@@ -50,7 +50,7 @@ pub(super) struct InjectedFailure {
     pub countdown: u64,
     pub always: bool,
     pub kind: io::ErrorKind,
-    /// The failure applies only to paths with this prefix.
+    /// The injected failure applies only to paths that start with this prefix.
     pub under: String,
 }
 

@@ -115,7 +115,7 @@ pub fn split(kind: RecordKind, body: &[u8]) -> (&[u8], &[u8]) {
     parts.unwrap_or((&[], body))
 }
 
-/// The media that a stored body refers to.
+/// Returns the ids of the media files that a stored message body refers to.
 #[inline]
 pub fn media_of(kind: RecordKind, body: &[u8]) -> Vec<MediaId> {
     let (extras, _) = split(kind, body);

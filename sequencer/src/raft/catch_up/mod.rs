@@ -38,7 +38,7 @@ pub(crate) enum CatchUpRequest {
     Offer {
         /// The leader's vote.
         vote: RaftVote,
-        /// The leader's manifest, as stored on disk.
+        /// The leader's manifest (its list of the shard's segment files), encoded as it is on disk.
         manifest: Bytes,
     },
     /// A chunk of one segment file.

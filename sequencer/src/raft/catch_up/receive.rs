@@ -143,7 +143,8 @@ impl SegmentReceiver {
         Ok(())
     }
 
-    /// Writes a segment chunk, if it is the one expected next.
+    /// Writes a received chunk of a segment file, provided that it is the chunk that is expected next. `at` is its
+    /// offset in the file.
     async fn write_chunk(&mut self, segment: Identity, at: u64, bytes: Bytes) -> Result<()> {
         let is_next = |arriving: &Arriving| arriving.info().identity == segment && arriving.held() == at;
         let Some(mut arriving) = self.arriving.take_if(|arriving| is_next(arriving)) else { return Ok(()) };

@@ -77,7 +77,7 @@ impl ClusterClock {
         self.peers.lock().last_response_at(peer).is_some_and(|at| Instant::runtime_now() - at <= PEER_DOWN_AFTER)
     }
 
-    /// Whether the peer's clock is known and within tolerance.
+    /// Whether the peer's clock has been sampled, and its offset is within the tolerated clock skew.
     pub(crate) fn is_peer_clock_in_tolerance(&self, peer: NodeId) -> bool {
         let now = Instant::runtime_now();
         self.peers.lock().is_peer_clock_in_tolerance(peer, ClockOffset::from_reading(self.own.now(), now), now)

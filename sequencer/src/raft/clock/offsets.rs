@@ -37,7 +37,7 @@ impl ClockOffset {
         ClockOffset(saturating_i64(shown.0).saturating_sub(saturating_i64(at.since_start().as_millis() as u64)))
     }
 
-    /// The time that a clock with this offset shows at the given instant.
+    /// Returns the time that a clock with this offset would show at the instant `at`.
     pub(crate) fn time_at(self, at: Instant) -> TimeMs {
         let since_start = saturating_i64(at.since_start().as_millis() as u64);
         TimeMs(u64::try_from(self.0.saturating_add(since_start)).unwrap_or(0))

@@ -66,7 +66,8 @@ impl Person {
         out.freeze()
     }
 
-    /// The inverse of [`Person::encode`].
+    /// Decodes a `Person` (a user's status, privacy settings, profile and contacts) from the bytes that
+    /// [`Person::encode`] wrote.
     pub fn decode(bytes: &[u8]) -> Result<Person, Malformed> {
         let mut f = Fields::new(bytes, 0);
         let person = read_person(&mut f)?;

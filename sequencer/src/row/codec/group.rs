@@ -162,7 +162,7 @@ pub(crate) fn put_membership(body: &MembershipBody) -> Bytes {
     out.freeze()
 }
 
-/// The inverse of [`put_membership`].
+/// Decodes the body of a group membership record from the bytes that [`put_membership`] wrote.
 pub(crate) fn read_membership(bytes: &[u8]) -> Result<MembershipBody, Malformed> {
     let mut f = Fields::new(bytes, 0);
     let [1, flags @ (0 | 1), 0, 0] = f.array("the header of a membership record's body")? else {

@@ -70,7 +70,7 @@ const TABLE_CLUSTER_MAP: u8 = 35;
 const KEY_LEN_MAX: usize = 1 + 2 + 16 + 8;
 
 impl Key {
-    /// Key prefixes of the rows that are always in memory.
+    /// The key prefixes of the state rows that are always kept in memory.
     pub(crate) const IN_MEMORY_KEY_PREFIXES: [[u8; 1]; 8] = [
         [TABLE_OUTBOX],
         [TABLE_OUTBOX_PAGE],

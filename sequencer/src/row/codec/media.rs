@@ -14,7 +14,8 @@ use crate::row::{AvatarRef, MediaRow, MessageName, UploadsRow};
 const STATUS_DELETED: u8 = 0;
 const STATUS_PRESENT: u8 = 1;
 const STATUS_DELETING: u8 = 2;
-/// Media status: the file is present, and the row ends with a list of the avatars that use it. Requires format level 3.
+/// The status byte of a media row whose file is present, and which ends with a list of the avatars that use the file.
+/// Requires storage format level 3.
 const STATUS_WITH_AVATARS: u8 = 3;
 
 impl StateRow for MediaRow {

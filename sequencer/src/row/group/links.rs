@@ -52,7 +52,7 @@ impl GroupSettings {
 }
 
 impl ConversationRow {
-    /// Consumes one use of a link.
+    /// Counts one use of the group's join link `id`, which then has one use fewer left.
     pub(crate) fn consume_join_link_use(&mut self, id: LinkId) {
         let Some(settings) = &mut self.settings else { return };
         let settings = Arc::make_mut(settings);

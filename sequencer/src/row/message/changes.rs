@@ -87,7 +87,7 @@ impl ChangesRow {
         &mut self.messages[at]
     }
 
-    /// Whether the row is valid, that is, whether the state machine could have produced it.
+    /// Whether the row is valid, meaning that the state machine could have produced it.
     pub fn is_sound(&self) -> bool {
         let ascends = self.messages.windows(2).all(|pair| pair[0].seq < pair[1].seq);
         let is_page = |pair: &[Changed]| Self::page_of(pair[0].seq) == Self::page_of(pair[1].seq);
@@ -211,7 +211,7 @@ impl Reactor {
     }
 }
 
-/// Shortens a request id to 64 bits, which is enough to tell a user's three recent requests apart.
+/// Shortens a request id to 64 bits. That is enough to tell apart the three most recent requests of a user.
 fn shorten_request_id(id: ClientMsgId) -> u64 {
     ((id.0 >> 64) ^ id.0) as u64
 }

@@ -30,7 +30,7 @@ pub struct ErasedRow {
     pub asked: TimeMs,
 }
 
-/// A shard's unfinished erasures.
+/// A shard's erasures of users' messages that have been requested but have not finished.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Erasures(Arc<Vec<Erasure>>);
 

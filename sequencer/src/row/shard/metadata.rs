@@ -53,7 +53,7 @@ impl ClusterMetadata {
         self.by_name.is_some()
     }
 
-    /// Sets or deletes an item.
+    /// Sets the cluster metadata item `name` to `value`, or deletes the item if `value` is `None`.
     pub(crate) fn set(&mut self, name: String, value: Option<String>) -> Result<(), Refusal> {
         let is_new = self.get(&name).is_none();
         let is_refused = match &value {

@@ -47,6 +47,7 @@ pub struct EndedGeneration {
     pub number: u64,
     /// The log index just before the first entry of this journal generation (the entries between two `Seal` commands).
     pub after: LogIndex,
-    /// The log timestamp of the `Seal` command that ended this run of entries and moved it to a segment file.
+    /// The log timestamp of the `Seal` command that ended this journal generation, so that its entries could be moved
+    /// to a segment file.
     pub ended: TimeMs,
 }

@@ -33,7 +33,7 @@ pub struct OwnRow {
     pub(crate) accepted: u64,
     /// The segment merges (compactions) that commands in the shard's log have scheduled.
     pub layout: Layout,
-    /// The erasures in progress.
+    /// The erasures of users' messages that are in progress on this shard.
     pub erasures: Erasures,
     /// Counts of the old messages removed (trimmed) on this shard. The retention job uses them for its daily limit.
     pub trimmed: Trimmed,

@@ -332,7 +332,7 @@ fn read_append_result(fields: &mut Fields<'_>) -> Result<AppendResult, Malformed
     }
 }
 
-/// Converts a Raft log id. `None` becomes all zeros.
+/// Converts an openraft log id to a `LogId`. `None` becomes a log id whose fields are all zero.
 fn log_id_or_zero(id: Option<&RaftLogId>) -> LogId {
     id.map(log_id_from_raft).unwrap_or_default()
 }

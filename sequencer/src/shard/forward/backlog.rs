@@ -36,7 +36,8 @@ struct State {
 pub(super) struct WaitingRequestGuard(Arc<Mutex<State>>);
 
 impl Backlog {
-    /// Adds a request, or returns `None` if it must be refused. `applied` is the shard's applied index.
+    /// Adds a forwarded request to the backlog of unanswered requests, or returns `None` if it must be refused.
+    /// `applied` is the shard's applied log index.
     pub(super) fn admit(&self, applied: LogIndex, now: Instant) -> Option<WaitingRequestGuard> {
         let mut state = self.0.lock();
         if state.is_stalled(applied, now) && state.waiting >= STALLED_REQUESTS_MAX {
@@ -48,7 +49,8 @@ impl Backlog {
 }
 
 impl WaitingRequestGuard {
-    /// Whether to stop waiting, and answer the request now with "outcome unknown".
+    /// Whether to stop waiting for a forwarded request's result, and answer the request now with "outcome unknown".
+    /// `applied` is the shard's applied log index.
     pub(super) fn should_give_up(&self, applied: LogIndex, now: Instant) -> bool {
         let mut state = self.0.lock();
         state.is_stalled(applied, now) && state.waiting > STALLED_REQUESTS_MAX

@@ -279,7 +279,8 @@ impl LeaderEndpoint {
     }
 }
 
-/// Waits for the results. A dropped reply counts as `NotLeading`, since the outcome is unknown.
+/// Waits for the results of a proposal's commands. If the reply channel is dropped, the outcome is unknown, and is
+/// reported as `NotLeading`.
 async fn wait_for_results(answered: oneshot::Receiver<ProposalResult>, commands: usize) -> ProposalResult {
     answered.await.unwrap_or_else(|_| vec![Err(ProposalError::NotLeading); commands])
 }
@@ -498,7 +499,8 @@ impl Forwarder {
         if self.leader.group.current_term_if_leader().is_some() {
             let answered = wait_for_results(self.leader.submit(commands, pipeline), count);
             return async move {
-                // A leader that has lost its followers never learns the outcome, so this needs a timeout.
+                // A leader that has lost contact with its followers never learns the proposal's outcome, so the wait
+                // needs a timeout.
                 let results = runtime::within(RESPONSE_TIMEOUT, answered).await;
                 results.map_or_else(
                     || LeaderResponse::not_leader_response(count),

@@ -11,7 +11,7 @@ use crate::shard::Shard;
 use crate::shard::core::ShardCore;
 use crate::{Command, Error, Outcome, ProposalError, Result};
 
-/// The version of a new cluster's bucket table.
+/// The initial version of the table that assigns hash buckets to shards, in a new cluster.
 const FIRST_TABLE_EPOCH: u64 = 1;
 /// The initial incarnation number of a shard's outbox, which holds its messages to other shards. The number is stored
 /// in the shard's state. Restoring a backup or forcing a new quorum must increment it, because receiving shards rely on

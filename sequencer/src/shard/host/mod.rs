@@ -47,7 +47,7 @@ pub struct Sequencer {
     pub(super) clock: Arc<ClusterClock>,
     pub(super) running: Mutex<RunningTasks>,
     pub(super) cutter: Arc<Snapshotter>,
-    /// Descriptions of the journal's corruption, in read-only recovery mode.
+    /// In read-only recovery mode, descriptions of the corruption that was found in the journal.
     pub(super) damage: Option<Vec<String>>,
     /// The cluster map and the tasks that follow it. `None` unless this node runs in a cluster.
     pub(crate) membership: Option<Arc<Membership>>,

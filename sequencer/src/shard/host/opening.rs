@@ -155,7 +155,8 @@ impl ShardOpener {
         ShardOpener { startup: startup.clone(), ..self }
     }
 
-    /// Sets the id of this node's replicas, and whether this process has just created them.
+    /// Sets the replica id that this node has in every shard. `is_new` says whether this process has just created the
+    /// replicas with that id.
     pub(super) fn for_replica(self, replica: ReplicaId, is_new: bool) -> ShardOpener {
         ShardOpener { replica, is_new, ..self }
     }

@@ -33,7 +33,7 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(60);
 /// The number of bytes read from a state store in one transaction.
 const STORE_SCAN_BYTES: usize = 256 << 10;
 
-/// The schedule and progress of a node's scrubs.
+/// The schedule and progress of a node's scrubs (checks of all stored files for corruption).
 pub(super) struct Scrubber {
     schedule: Mutex<Schedule>,
     progress: Mutex<ScrubProgress>,

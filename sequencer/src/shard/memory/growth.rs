@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-/// Growth is averaged over about this time.
+/// The approximate period over which the growth of memory use is averaged.
 const AVERAGING_PERIOD: Duration = Duration::from_secs(1);
 /// For how many averaging periods the memory of the deduplication window is expected to keep growing. The window keeps
 /// each message id for two minutes, so it frees nothing during that time.

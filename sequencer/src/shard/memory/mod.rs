@@ -78,7 +78,7 @@ pub enum Pressure {
     Evicting,
     /// Entries are written to segment files early to free memory.
     Sealing,
-    /// New messages are refused with `busy`.
+    /// To keep memory use within the budget, new messages are refused with the error `busy`.
     Refusing,
 }
 
@@ -98,7 +98,7 @@ pub struct MemoryUsage {
     pub rows: u64,
     /// Bytes used by the journal's in-memory index of log entries.
     pub journal_index: u64,
-    /// The journal's cache of recent entries.
+    /// Bytes used by the journal's cache of recent entries.
     pub journal_cache: u64,
     /// The in-memory buffers in which the shards keep their recently applied log entries, in total.
     pub tails: u64,

@@ -91,7 +91,7 @@ enum ProposerEvent {
     Decided(PipelineSlot, ConversationId),
     /// The client's send epoch (a run of ordered sends) has ended. Any further message from that epoch must be refused.
     Ended(PipelineSlot, ConversationId),
-    /// The connection is closed.
+    /// The client connection with this id has closed.
     Closed(ConnectionId),
     /// The search of segment files for an old message id has finished. The connection's commands were waiting for it.
     LookedUp(IdempotencyKey, ConnectionId, Result<IdLookupResult, ProposalError>),

@@ -52,7 +52,8 @@ pub(crate) struct Pipelines {
 struct PipelineState {
     epoch: u32,
     phase: PipelinePhase,
-    /// The number of the next message expected.
+    /// The number of the next message that the proposer expects in this pipeline (one connection's ordered sends to one
+    /// conversation).
     next: u64,
 }
 

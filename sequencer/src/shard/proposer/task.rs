@@ -519,7 +519,8 @@ impl EntryInProgress {
     }
 }
 
-/// The outcome for a message whose id was accepted before.
+/// Returns the outcome for a send whose message id was already accepted. If the body is the same, that is the stored
+/// result, marked as a duplicate. Otherwise the send is refused.
 fn outcome_for_retry(send: &Send, stored: Stored, body_hash: BodyHash) -> Outcome {
     if send.body_hash == body_hash {
         Outcome::Sent(Stored { duplicate: true, ..stored })

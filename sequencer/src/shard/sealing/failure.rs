@@ -19,7 +19,7 @@ const TRANSIENT_ATTEMPTS_MAX: u32 = 5;
 /// How serious an error in writing a segment file is, which determines whether the write can be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Severity {
-    /// Fatal: data may be lost even if the next sync succeeds, so the node stops.
+    /// A fatal error. Data may be lost even if the next fsync succeeds, so the node stops.
     Final,
     /// A transient error: a retry may succeed.
     Passing,

@@ -16,7 +16,7 @@ pub(crate) struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// Creates a limiter for this rate, raised to at least one byte per second.
+    /// Creates a rate limiter for `bytes_per_second`. A rate of 0 is treated as one byte per second.
     pub(crate) fn new(bytes_per_second: u64) -> RateLimiter {
         RateLimiter { bytes_per_second: bytes_per_second.max(1), paid: Instant::now() }
     }

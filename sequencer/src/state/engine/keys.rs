@@ -11,7 +11,7 @@ use crate::row::{AuditLog, Key, PushTokensRow, Reactor, ReactorsRow};
 use crate::state::claimed;
 use crate::{BackendStep, Command, Effect, Follow, Import, MediaStep, People, Redaction};
 
-/// Calls `touch` with every key that applying a command may look at or change.
+/// Calls `touch` with the key of every state row that applying `command` may read or change.
 pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
     touch(Key::Shard);
     match command {

@@ -20,7 +20,8 @@ pub trait StateSource: Send + Sync + 'static {
     /// the run of log entries that becomes one segment. 0 if no segment has been written.
     fn generation(&self) -> u64;
 
-    /// Whether the source may have a row for this key. `false` only if it certainly does not.
+    /// Whether this source of on-disk state rows may have a row for `key`. Returns `false` only if it certainly has
+    /// none.
     fn may_contain(&self, key: &Key) -> bool;
 
     /// The row of a key; `None` if there is none.

@@ -74,7 +74,7 @@ pub struct Missing {
 }
 
 impl Missing {
-    /// Whether the read found everything that it needed in memory.
+    /// Whether no rows are missing, which means that the read found every state row that it needed in memory.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty() && self.places.is_empty() && self.members.is_empty()
     }
@@ -130,7 +130,7 @@ impl<'a> StateView<'a> {
         self.any_conversation(id).filter(|row| !row.is_hidden())
     }
 
-    /// A conversation's row, even while it is being imported.
+    /// Returns a conversation's state row, even if the conversation is still being imported.
     pub fn any_conversation(&self, id: ConversationId) -> Option<&'a ConversationRow> {
         match self.state.conversations.near(&id) {
             Some(row) => row,
@@ -344,8 +344,8 @@ impl<'a> StateView<'a> {
         MembersAfter { users, next_after: upto }
     }
 
-    /// Returns the result for a retry of a membership change that was already accepted. `asked` is the hash of the
-    /// original request.
+    /// Returns the result for a retry of a group membership change that was already accepted as the record `seq`.
+    /// `asked` is the hash of the original request.
     pub(crate) fn retried_change_outcome(
         &self,
         change: &GroupChange,

@@ -46,7 +46,8 @@ impl ShardState {
         Ok(Outcome::Done)
     }
 
-    /// Clears the confirmations of members who left, so that they are asked again if they return.
+    /// Clears the confirmations of the group's announcement by members who left, so that they are asked to confirm it
+    /// again if they rejoin.
     pub(in crate::state) fn clear_announcement_confirmations(&mut self, group: ConversationId, left: &[UserId]) {
         let announced = self.announcement_seq(group);
         if announced == SeqId(0) {

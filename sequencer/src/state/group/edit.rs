@@ -103,7 +103,7 @@ impl ShardState {
         }
     }
 
-    /// Computes the state after the edit.
+    /// Returns the group state that results from applying `edit` to `edited`, or the reason for refusing the edit.
     fn state_after_edit(
         &self,
         edit: &GroupEdit,

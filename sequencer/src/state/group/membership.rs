@@ -158,7 +158,8 @@ impl ShardState {
         if change.remove.iter().any(is_forbidden) { Err(Refusal::NotAllowed) } else { Ok(()) }
     }
 
-    /// The users who actually join and leave, in ascending order.
+    /// Returns the users who actually join the group and those who actually leave it if `change` is applied, each in
+    /// ascending order.
     fn effective_changes(&self, change: &GroupChange) -> Result<(Vec<UserId>, Vec<UserId>), Refusal> {
         let row = |user: UserId| self.member(change.group, user);
         let is_active = |user: UserId| row(user).is_some_and(MemberRow::is_active);
@@ -172,7 +173,7 @@ impl ShardState {
         if added.iter().any(is_full) { Err(Refusal::LimitReached) } else { Ok((added, removed)) }
     }
 
-    /// Appends the membership record and updates the affected rows.
+    /// Appends the record of a group membership change, and updates the state rows that the change affects.
     fn change_members(
         &mut self,
         key: &MessageKey,

@@ -56,7 +56,7 @@ impl MemberRow {
         self.personal.as_ref().map_or(Marks::default(), |personal| personal.marks)
     }
 
-    /// Records that are not shown to the member, ascending.
+    /// The seq_ids of the records that the member has hidden from their own view, in ascending order.
     pub fn hidden(&self) -> &[SeqId] {
         self.personal.as_ref().map_or(&[], |personal| &personal.hidden)
     }

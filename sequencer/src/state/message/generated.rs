@@ -21,7 +21,7 @@ pub(crate) struct RecordHeaderFields {
     pub sender: UserId,
     /// The record's idempotency key.
     pub request: ClientMsgId,
-    /// The hash that distinguishes a retry from a different request.
+    /// The hash of the request's content, which distinguishes a retry from a different request with the same id.
     pub hash: BodyHash,
 }
 

@@ -53,7 +53,7 @@ const PAGES_ZEROED_PER_WRITE: usize = 256;
 pub(super) enum OpenStoreError {
     /// The file is damaged: both headers fail their checksums, or they belong to another shard, or pages are missing.
     Damaged(String),
-    /// The file was written by a newer version.
+    /// The state store file was written by a newer version of Skein.
     Newer { found: u32, known: u32 },
     /// The file could not be read.
     Io(io::Error),

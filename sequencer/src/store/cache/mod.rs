@@ -53,7 +53,8 @@ pub struct Mark {
 }
 
 impl Mark {
-    /// Returns the position (`Mark`) that a store has just after it has applied this segment.
+    /// Returns the position (`Mark`) that a state store has reached once the changed rows of `segment` have been
+    /// applied to it.
     pub fn of(segment: &SegmentInfo) -> Mark {
         Mark { ordinal: segment.span.last.0, index: segment.span.upto, identity: segment.identity.0 }
     }
@@ -106,7 +107,7 @@ struct StoreLocation {
 }
 
 impl StateCache {
-    /// The directory of all stores in the data directory.
+    /// The subdirectory of the data directory that holds the state stores of all shards.
     pub const DIRECTORY: &'static str = "store";
 
     /// The path of a shard's store.

@@ -41,9 +41,9 @@ struct NodeRow {
     zone: String,
     roles: Vec<String>,
     version: String,
-    /// The lowest format level that the node's replicas have applied.
+    /// The lowest storage format level (version) that the node's replicas have applied.
     level: Option<u16>,
-    /// The format level recorded in the node's `node.toml`.
+    /// The storage format level (version) that is recorded in the node's `node.toml`.
     directory_level: Option<u16>,
     /// The highest format level that the node's build supports.
     known_level: Option<u16>,

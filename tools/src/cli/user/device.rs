@@ -54,7 +54,8 @@ impl Row for DeviceRow {
     }
 }
 
-/// Runs the command, then prints the registered devices.
+/// Runs a subcommand that lists, registers or removes devices for push notifications, then prints the registered
+/// devices.
 pub async fn run(command: Command, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let signed = Identity::of(globals)?.connect().await?;
     let connection = &signed.connection;

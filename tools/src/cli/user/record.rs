@@ -18,7 +18,7 @@ use crate::common::ids::{kind_name, uuid};
 use crate::common::output::{Format, Printer, Row, escape_controls};
 use crate::common::time::log_time;
 
-/// User ids per lookup request.
+/// Maximum number of user ids in one request to look up users.
 const IDS_PER_REQUEST: usize = 256;
 
 /// Output row for one record.
@@ -368,7 +368,7 @@ impl Names {
     }
 }
 
-/// Returns the user to show as the sender. For a membership change, that is the actor.
+/// Returns the user to show as a record's sender. For a membership change, that is the user who made the change.
 fn displayed_sender(record: &Record) -> UserId {
     match &record.membership {
         Some(change) if record.sender.0 == 0 => change.actor,

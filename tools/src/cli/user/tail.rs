@@ -148,7 +148,7 @@ impl Tail<'_> {
         }
     }
 
-    /// Prints events. Returns `true` when the command should exit.
+    /// Prints a batch of session events. Returns `true` if the command should then exit.
     async fn print_event_batch(&mut self, group: Vec<Event>) -> Result<bool, Failure> {
         let records: Vec<Record> =
             group.iter().filter_map(|event| self.shown.record_to_print(event)).cloned().collect();

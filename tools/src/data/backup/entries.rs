@@ -73,7 +73,7 @@ fn fetch_all_shard_entries(
     Ok(None)
 }
 
-/// Counts the entries between two backups, across all shards.
+/// Counts the log entries that were written between the backups `before` and `save`, across all shards.
 fn count_entries_between(before: &Save, save: &Save) -> u64 {
     let of = |(before, save): (&SavedShard, &SavedShard)| save.upto_index.saturating_sub(before.upto_index);
     before.shards.iter().zip(&save.shards).map(of).sum()

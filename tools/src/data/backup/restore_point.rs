@@ -28,7 +28,7 @@ use crate::common::progress::Progress;
 /// Block cache size. Scans bypass the cache.
 const BLOCK_CACHE_BYTES: u64 = 8 << 20;
 
-/// A point in time that can be restored.
+/// A point in time to which a cluster can be restored, with the backups that are needed to do so.
 pub(super) struct RestorePoint {
     at: TimeMs,
     /// The base backup, followed by the backups that contain the log entries to replay.

@@ -94,7 +94,7 @@ impl Store {
         fs::remove_file(&staged).with_context(|| format!("cannot remove {}", staged.display()))
     }
 
-    /// Returns the store's files as a read-only disk.
+    /// Returns a read-only `Disk` through which the files of the backup store can be read.
     pub fn disk(&self) -> Arc<dyn Disk> {
         match &self.bucket {
             Some(bucket) => Arc::new(bucket.clone()),

@@ -48,7 +48,7 @@ pub struct Name {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Relation {
-    /// The user whose side of the 1:1 conversation this is.
+    /// The user whose side of the 1:1 conversation this line describes.
     pub user: Number,
     /// The other user.
     pub peer: Number,

@@ -203,7 +203,7 @@ impl Keep {
         self.former_inviters.iter().map(|user| UserId(user.0)).collect()
     }
 
-    /// Returns the message lifetimes.
+    /// Returns the conversation's settings for how long its messages live before they expire.
     pub fn lifetimes(&self) -> Vec<Lifetime> {
         self.lifetimes.iter().map(|(from, ms)| Lifetime { from: SeqId(*from), ms: *ms }).collect()
     }

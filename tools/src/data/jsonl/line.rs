@@ -39,7 +39,7 @@ pub enum Line {
     Reactor(ReactorLine),
     /// A record.
     Record(Record),
-    /// A range of trimmed records.
+    /// An export line for a range of records that were trimmed (removed from the start of their conversation).
     Trimmed(Trimmed),
     /// The last line.
     End(End),
@@ -72,7 +72,7 @@ pub struct End {
     pub members: u64,
     /// Records, excluding trimmed ones.
     pub records: u64,
-    /// BLAKE3 of the bytes of all lines before this one.
+    /// The BLAKE3 hash of the bytes of all export lines before this one.
     pub blake3: String,
 }
 

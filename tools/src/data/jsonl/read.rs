@@ -64,7 +64,7 @@ impl<R: BufRead> Lines<R> {
         self.hasher.finalize()
     }
 
-    /// Creates an error for the current line.
+    /// Creates an error that reports the problem `what` in the export line that was read last.
     pub fn bad(&self, what: String) -> BadLine {
         BadLine { line: self.input.number(), what }
     }

@@ -33,14 +33,14 @@ impl Removed {
         }
     }
 
-    /// Remembers which records of a conversation are trimmed, recalled or subject to expiry.
+    /// Remembers which of a conversation's records are trimmed, recalled or subject to expiry, as recorded in `upkeep`.
     pub fn note(&mut self, conversation: ConversationId, upkeep: Option<&Arc<Upkeep>>) {
         if let Some(upkeep) = upkeep {
             self.upkeep.insert(conversation, upkeep.clone());
         }
     }
 
-    /// Whether a message was removed.
+    /// Whether the message `seq` of a conversation was removed.
     pub fn has_removed(&self, conversation: ConversationId, seq: SeqId) -> bool {
         self.upkeep.get(&conversation).is_some_and(|upkeep| upkeep.has_removed(seq))
     }

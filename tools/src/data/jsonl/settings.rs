@@ -29,9 +29,10 @@ pub struct Settings {
     pub members_max: u32,
     /// Only the owner and admins may post before this time.
     pub muted_until_ms: u64,
-    /// Muted members: user, end time.
+    /// The muted members, each as a pair of the user id and the time at which the mute ends.
     pub silenced: Vec<(Number, u64)>,
-    /// Pending invitations and join requests: user, initiator, time.
+    /// The pending invitations and join requests. Each consists of the user who would join, the user who initiated it,
+    /// and its time.
     pub pending: Vec<(Number, Number, u64)>,
     /// Minimum time between a member's messages; 0 means no limit.
     #[serde(default, skip_serializing_if = "is_default")]

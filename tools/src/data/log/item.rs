@@ -57,7 +57,8 @@ impl ItemRow {
         }
     }
 
-    /// Adds a message body: its length, its text if it is a text message, and with `hex` its bytes.
+    /// Adds a message body to this output row: its length, its text if it is a text message, and, if `hex` is set, its
+    /// bytes in hexadecimal.
     pub fn with_body(self, kind: RecordKind, body: &[u8], hex: bool) -> ItemRow {
         if let Some(edit) = EditBody::decode(body).filter(|_| kind == RecordKind::EDIT) {
             return self.with("edits", edit.seq.0).with_body(edit.kind, edit.content, hex);
@@ -71,7 +72,7 @@ impl ItemRow {
         self.with("bytes", body.len()).with_some("text", text).with_some("hex", bytes)
     }
 
-    /// Adds a message's reaction counts and the reaction that changed.
+    /// Adds to this output row a message's reaction counts, and the reaction that changed.
     fn with_reactions(self, reacted: &ReactedBody) -> ItemRow {
         let counts: Vec<_> = reacted.counts.iter().map(|one| format!("{} {}", one.text, one.count)).collect();
         let change = reacted.change.as_ref();

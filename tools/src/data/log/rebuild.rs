@@ -120,7 +120,7 @@ fn rebuild_state_store(
 
 /// What was found in a state store before the rebuild.
 struct PreviousStore {
-    /// The status to report if no hash could be computed for the store's contents before the rebuild.
+    /// The status to report for the state store if its contents before the rebuild could not be hashed.
     verdict: &'static str,
     hash: Option<[u8; 32]>,
     mark: Option<Mark>,

@@ -81,7 +81,7 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// Returns the kind of the body. For an edit, this is the kind of the edited message.
+    /// Returns the record kind of the message's body. For an edit, this is the kind of the edited message.
     fn kind(self) -> RecordKind {
         match self {
             Message::Sent(send) => send.kind,

@@ -146,7 +146,7 @@ impl NodeWithResults {
         })
     }
 
-    /// Runs the load on this node, then waits until it is idle again.
+    /// Runs one round of load on this node for `seconds`, then waits until the node is idle again.
     fn run_load_round(&mut self, args: &Args, globals: &Globals, seconds: f64) -> Result<RoundResult, Failure> {
         let load = send::Args::open_loop(OpenLoop {
             connections: args.connections,

@@ -133,7 +133,8 @@ enum Transport<'a> {
     WebSocket,
 }
 
-/// A certificate for this machine and its CA. The files are deleted with the directory.
+/// A TLS certificate for this machine, and the CA that issued it. Their files are deleted together with their
+/// directory.
 struct Certificate {
     files: NodeFiles,
     _dir: tempfile::TempDir,

@@ -40,7 +40,7 @@ impl<S: DeserializeOwned + Send + 'static> Helper<S> {
         self.child.id()
     }
 
-    /// Sends a command to the helper.
+    /// Sends the command `what` to the benchmark's helper process.
     pub fn send(&mut self, what: &impl Serialize) -> anyhow::Result<()> {
         writeln!(self.orders, "{}", serde_json::to_string(what)?)
             .context("cannot send a command: the helper process has exited")

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 /// Length of the pointer-chasing array; larger than any cache.
 const POINTER_CHAIN_LENGTH: usize = 1 << 24;
-/// Number of timed loads and system calls.
+/// How many times each memory read or system call is repeated when its cost is measured.
 const ITERATIONS: u32 = 100_000;
 /// Array elements per page.
 const ELEMENTS_PER_PAGE: usize = 4096 / size_of::<u32>();

@@ -60,7 +60,8 @@ pub struct QuorumBaseline {
     pub stolen: f64,
 }
 
-/// Sends `rate` messages per second for `seconds` through three processes that write in `dir`.
+/// Measures the baseline latency by sending `rate` messages per second for `seconds` through three echo processes,
+/// which write their files in `dir`.
 pub fn measure(dir: &Path, rate: f64, seconds: f64) -> anyhow::Result<QuorumBaseline> {
     let others = [EchoProcess::start(dir, 2, &[])?, EchoProcess::start(dir, 3, &[])?];
     let first = EchoProcess::start(dir, 1, &[others[0].address, others[1].address])?;

@@ -137,7 +137,8 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
 }
 
 impl ReconnectStormTotals {
-    /// Runs one reconnect storm and adds its results to the totals.
+    /// Runs one reconnect storm (all clients of a killed gateway reconnect at once), and adds its results to the
+    /// totals.
     fn measure_storm(&mut self, args: &Args, target: &Target, cluster: &LocalCluster) -> Outcome {
         let (core, dies, lives) = (cluster.nodes[0], cluster.gateways[0], cluster.gateways[1]);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

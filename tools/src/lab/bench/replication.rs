@@ -90,7 +90,7 @@ struct ReplicationReport {
 #[derive(Clone, Debug, Serialize)]
 struct IdleReport {
     shards: u16,
-    /// CPU cores used by all nodes together.
+    /// The CPU use of all nodes together, as a number of fully used cores.
     cores: f64,
 }
 

@@ -25,7 +25,8 @@ impl Gate {
         Gate { what, is, wanted, met: is <= wanted }
     }
 
-    /// Creates a benchmark target that is met if the measured value `is` is at least `wanted`.
+    /// Creates a benchmark target named `what`. It is met if the measured value, given in the parameter `is`, is at
+    /// least `wanted`.
     pub fn at_least(what: &'static str, is: f64, wanted: f64) -> Gate {
         Gate { what, is, wanted, met: is >= wanted }
     }

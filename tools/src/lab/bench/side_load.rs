@@ -41,7 +41,7 @@ pub struct SideLoadReport {
     pub alone_ms: Percentiles,
     /// Send-to-receive latency during the heavy workload.
     pub beside_ms: Percentiles,
-    /// p99 during the workload, divided by p99 without it.
+    /// The p99 send-to-receive latency during the heavy workload, divided by the p99 latency without that workload.
     pub ratio: f64,
     /// The number of delivery errors that the checker of received messages found.
     pub faults: u64,
@@ -134,7 +134,7 @@ fn latencies_in_windows(windows: &[Window], each: &[(u64, u64)]) -> Latency {
 }
 
 impl SideLoad {
-    /// Merges in another run of the same load.
+    /// Adds the measurements of `other`, which is another run of the same load.
     pub fn add(&mut self, other: &SideLoad) {
         self.alone.add(&other.alone);
         self.beside.add(&other.beside);

@@ -74,7 +74,7 @@ struct Report {
     /// The number of records received. The next field, `text_bytes`, is the total size of their texts.
     records: u64,
     text_bytes: u64,
-    /// The most records received for one conversation.
+    /// The largest number of records received for any one conversation.
     records_max: u64,
     /// Conversation summaries that arrived out of order: newer than the previous summary from the same shard.
     rows_out_of_order: u64,

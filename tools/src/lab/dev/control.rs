@@ -64,7 +64,7 @@ impl ControlPort {
         Ok(ControlPort { listener, secret: contact.secret, file })
     }
 
-    /// Answers a request if one is waiting.
+    /// If a request is waiting on the dev cluster's control port, answers it with the result of `handle`.
     pub fn answer_one(&self, handle: impl FnOnce(Request) -> anyhow::Result<Vec<Row>>) {
         let Ok((stream, _)) = self.listener.accept() else { return };
         let Ok((secret, request)) = receive::<(String, Request)>(&stream, REQUEST_TIMEOUT) else { return };

@@ -225,7 +225,8 @@ pub fn get(http: SocketAddr, path: &str) -> anyhow::Result<HttpResponse> {
 }
 
 impl HttpResponse {
-    /// Whether this answer of `/readyz` says that the node is drained.
+    /// Whether this `/readyz` response says that the node is drained, meaning that it leads no shards and serves no
+    /// clients.
     pub fn is_drained(&self) -> bool {
         serde_json::from_str::<serde_json::Value>(&self.body).is_ok_and(|report| report["state"] == "drained")
     }

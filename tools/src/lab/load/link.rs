@@ -276,7 +276,7 @@ pub struct SendFrame<'a> {
 }
 
 impl SendFrame<'_> {
-    /// Appends one text message.
+    /// Appends one text message to the send request that is being built.
     pub fn push(&mut self, conversation: &Id, client_msg_id: &Id, text: &[u8]) {
         let out = &mut self.outbox.buffer;
         let content_bytes = if text.is_empty() { 0 } else { 1 + varint_bytes(text.len() as u64) + text.len() };

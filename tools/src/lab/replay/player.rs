@@ -113,7 +113,7 @@ pub struct Player {
     pub link: Option<Link>,
     /// Connection state.
     pub standing: ConnectionState,
-    /// Whether the socket is polled for writability.
+    /// Whether the poller is watching this simulated client's socket for becoming writable.
     pub watching_writes: bool,
     /// Whether the player has output waiting to be written to its socket.
     pub dirty: bool,

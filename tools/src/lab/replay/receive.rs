@@ -346,7 +346,8 @@ impl Driver {
             let stuck = place.next == before;
             self.request_missed_messages(user, view);
             if stuck {
-                // The server reported a record that its history does not return yet, so wait before retrying.
+                // The server announced a record that history reads do not return yet, so wait before reading the
+                // history again.
                 self.players[user as usize].pause_until(self.now + RETRY_DELAY);
             }
         }

@@ -21,11 +21,11 @@ pub struct Sent {
     pub invoked_ns: u64,
     /// The sender's pipeline (an ordered stream of sends), or 0 for none.
     pub pipeline: u32,
-    /// Time and seq_id of the first ack.
+    /// The time at which the message was first acknowledged, and the seq_id in that acknowledgement.
     pub acked: Option<(u64, SeqId)>,
     /// Whether the send was refused permanently.
     pub is_refused: bool,
-    /// Whether the client restarted before learning the outcome.
+    /// Whether the client restarted before it learned the outcome of this send.
     pub is_gone: bool,
 }
 

@@ -26,7 +26,8 @@ struct CorruptFile {
 }
 
 impl Injector {
-    /// Corrupts a random segment file, half of the time while the node is down, and waits until the file is gone.
+    /// Corrupts a random segment file of a node, and waits until the corrupt file is gone. With a probability of one
+    /// half, the node is down while the file is corrupted.
     pub(super) async fn corrupt_segment(&self, replica: Replica, chance: &mut SmallRng) -> anyhow::Result<()> {
         let (draw, is_down) = (chance.random::<u64>(), chance.random_bool(0.5));
         let corrupt = move |node: &mut Node| {

@@ -88,7 +88,7 @@ pub struct Device {
     pub settled: tokio::sync::mpsc::Sender<UserId>,
 }
 
-/// A client's state from one restart to the next.
+/// The state of a simulated client that lasts from one restart of that client to the next.
 struct ClientSession {
     session: Session,
     sender: SessionSender,

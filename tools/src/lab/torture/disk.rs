@@ -56,7 +56,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Frees the space that [`Disk::fill`] took.
+    /// Frees the disk space that [`Disk::fill`] used up.
     pub fn free(&self) -> anyhow::Result<()> {
         Ok(std::fs::remove_file(self.at.join(FILLER_FILE))?)
     }

@@ -36,7 +36,7 @@ pub enum FaultKind {
     CorruptSegment,
     /// Bytes of a stopped node's journal are overwritten. The node must get new replicas from its peers.
     CorruptJournal,
-    /// Runs `skein cluster replace`, and then lets a new node join.
+    /// Replaces a node: runs `skein cluster replace`, and then lets a new node join the cluster.
     Replace,
     /// Adds a new node, then runs `skein cluster remove`.
     Remove,

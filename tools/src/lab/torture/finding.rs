@@ -126,7 +126,7 @@ impl std::fmt::Debug for Id {
 }
 
 impl Finding {
-    /// Returns the index in [`CHECKS`] of the violated check.
+    /// Returns the index in [`CHECKS`] of the check that this finding violates.
     pub fn check_index(&self) -> usize {
         match self {
             Finding::TwoMessages { .. } => 0,

@@ -111,7 +111,7 @@ pub enum NoPlan {
     /// The run is too short for a fault between the fault-free periods at its start and end.
     #[error("no fault fits into a run of {} s: at least {} s are needed", .duration.as_secs_f64(), .needed.as_secs())]
     TooShort {
-        /// Duration of the load.
+        /// How long the test's clients generate load.
         duration: Duration,
         /// The shortest run that has room for any of the requested faults.
         needed: Duration,

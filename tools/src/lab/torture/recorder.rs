@@ -47,7 +47,7 @@ impl Recorder {
         moment.saturating_duration_since(self.began).as_nanos() as u64
     }
 
-    /// Records an event at the current time.
+    /// Adds an event to the run's history, with the current time as its timestamp.
     pub fn note(&self, user: UserId, conversation: ConversationId, id: ClientMsgId, seq_id: SeqId, op: Op) {
         let mut history = self.history.lock();
         if history.events.len() >= EVENTS_MAX {

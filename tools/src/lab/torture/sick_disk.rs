@@ -15,7 +15,7 @@ const SLOW_DISK_GAUGE: &str = "skein_node_unhealthy{reason=\"slow_disk\"}";
 const FULL_DISK_GAUGE: &str = "skein_node_unhealthy{reason=\"full_disk\"}";
 
 impl Injector {
-    /// Delays a node's fsync calls for at least `lasts`.
+    /// Delays each of a node's fsync calls, and keeps doing so for at least the duration `lasts`.
     pub(super) async fn slow_down_disk(&self, replica: Replica, lasts: Duration) -> anyhow::Result<()> {
         self.with_node(replica, Node::delay_syncs).await?;
         self.sustain_disk_fault(replica, lasts, SLOW_DISK_GAUGE, |_| Ok(())).await?;
@@ -23,7 +23,7 @@ impl Injector {
         self.retry(|| self.with_node(replica, |node| node.ensure_gauge(SLOW_DISK_GAUGE, 0.0))).await
     }
 
-    /// Keeps a node's disk full for at least `lasts`.
+    /// Fills a node's disk, and keeps it full for at least the duration `lasts`.
     pub(super) async fn fill_disk(&self, replica: Replica, lasts: Duration) -> anyhow::Result<()> {
         self.sustain_disk_fault(replica, lasts, FULL_DISK_GAUGE, |node| node.disk_image()?.fill()).await?;
         self.with_node(replica, |node| node.disk_image()?.free()).await?;

@@ -21,7 +21,7 @@ pub struct SendCounts {
 }
 
 impl SendCounts {
-    /// Adds a conversation's sends.
+    /// Adds the message sends in one conversation's history to the totals.
     pub fn add_conversation(&mut self, history: &ConversationHistory<'_>) {
         for sent in &history.sent {
             self.sends += 1;

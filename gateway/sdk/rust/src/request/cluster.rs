@@ -73,7 +73,7 @@ impl TryFrom<proto::NodeReport> for NodeReport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NodeLevels {
-    /// The lowest format level that the node's replicas have applied.
+    /// The lowest storage format level (version) that the node's replicas have applied.
     pub applied: Level,
     /// The format level of the node's data directory. A build that supports only lower levels cannot open it.
     pub directory: Level,
@@ -87,7 +87,7 @@ pub struct NodeLevels {
 pub struct Upgrade {
     /// The lowest format level of any shard before the upgrade.
     pub from: Level,
-    /// The format level to upgrade to.
+    /// The storage format level (version) to upgrade to.
     pub to: Level,
     /// Descriptions of the features that the new format levels add.
     pub adds: Vec<String>,

@@ -64,7 +64,8 @@ impl Connection {
     ) -> Result<(WhoMayWrite, WhoSees), Error> {
         let answer: proto::FriendPolicy = self.call(Operation::SetPolicy, &policy_to_wire((writers, viewers))).await?;
         let (writers, viewers) = policy_from_wire(&answer).map_err(|fault| Error::Protocol(fault.message))?;
-        // An older server omits the presence setting. The default shows presence to everyone who may message the user.
+        // An older server omits the presence setting, so use the default, which shows presence to everyone who may
+        // message the user.
         Ok((writers.unwrap_or_default(), viewers.unwrap_or_default()))
     }
 }

@@ -60,7 +60,7 @@ pub struct GroupInfo {
     pub pending: Vec<GroupPending>,
     /// Whether the group has been dissolved.
     pub is_dissolved: bool,
-    /// Pinned messages, in order.
+    /// The group's pinned messages, in order.
     pub pins: Vec<GroupPin>,
     /// Join links. Only the owner and admins receive them.
     pub links: Vec<GroupLink>,

@@ -27,7 +27,7 @@ pub enum NodeAction {
 pub enum NodeMedia {
     /// The node is expected to store no media files. The removal is refused if it may have any.
     RequireNone,
-    /// The departing node's media files have been copied to the node with this id.
+    /// The departing node's media files have been copied to the node with this id, which takes them over.
     Heir(NodeId),
     /// No other node takes over the node's media files, so they are lost.
     GiveUp,
@@ -39,7 +39,7 @@ pub enum NodeMedia {
 pub struct NodeChange {
     /// The node.
     pub node: NodeId,
-    /// "joining", "active", "draining", "drained", "retiring" or "removed".
+    /// The node's state in the cluster: "joining", "active", "draining", "drained", "retiring" or "removed".
     pub state: String,
     /// The current stage of the membership change, as text for operators.
     pub stage: String,

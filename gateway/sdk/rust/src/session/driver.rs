@@ -53,7 +53,8 @@ pub(super) struct EstablishedConnection {
     connection: Connection,
     pushes: Pushes,
     welcome: Welcome,
-    /// Stops the renewal of the token when the session is done with this connection.
+    /// A guard that stops the renewal of the access token when it is dropped, that is, when the session is done with
+    /// this connection.
     _renewal: Option<DropGuard>,
 }
 

@@ -18,7 +18,7 @@ pub enum Event {
     Record(Record),
     /// A conversation's state changed. These events never go back to an older state of the conversation.
     Row(Box<Conversation>),
-    /// A user's delivered and read positions.
+    /// A receipt: the positions up to which a user has received and read a conversation's messages.
     Receipt(Receipt),
     /// The session cursor (the device's sync position) has advanced for one shard. All events up to the new position
     /// have already been delivered.

@@ -46,7 +46,7 @@ pub struct Conversation {
     pub last: Option<Record>,
     /// This user's settings for the conversation.
     pub marks: Marks,
-    /// Records that this user has hidden.
+    /// The seq_ids of the records that this user has hidden from their own view of the conversation.
     pub hidden: Vec<SeqId>,
     /// Lifetime of new messages, in milliseconds. 0 means forever.
     pub lifetime_ms: u64,

@@ -52,7 +52,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// The text of a text message, or of an edit to one.
+    /// Returns the text of a text message, or the new text if this record is an edit of a text message.
     pub fn text(&self) -> Option<&str> {
         let kind = match &self.change {
             Some(MessageChange::Edited { kind, .. }) => *kind,

@@ -62,7 +62,8 @@ pub(super) async fn require_no_more_uploads(
     let state = |node: NodeId| map.node(node).map(|record| record.state);
     let covers_only_present_files = match media {
         MediaDisposition::Heir(_) => true,
-        // A repeated command without a media flag keeps the recorded choice.
+        // If the operator repeats the command without an option for the media files, the choice that is already
+        // recorded stays in effect.
         MediaDisposition::NoFiles => map.change_in_progress().is_none_or(|change| change.node() != node),
         _ => false,
     };

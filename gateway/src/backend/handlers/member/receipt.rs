@@ -24,7 +24,7 @@ use crate::wire::{convert, proto};
 /// Interval for forwarding receipts to other nodes. The first receipt is sent immediately, and later ones within the
 /// interval are batched.
 const RECEIPT_FORWARD_INTERVAL: Duration = Duration::from_millis(50);
-/// Maximum number of receipt cursors per request to another node.
+/// Maximum number of members' delivered and read positions that are forwarded to another node in one request.
 const CURSORS_PER_REQUEST: usize = 10_000;
 
 pub(crate) async fn delivered(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
@@ -110,7 +110,7 @@ fn highest_cursor_per_member(mut cursors: Vec<CursorMoved>) -> Vec<CursorMoved> 
     cursors
 }
 
-/// Handles receipt cursors forwarded by another node.
+/// Handles members' delivered and read positions that another node forwarded. `news` is the encoded request.
 pub(crate) fn handle_forwarded_receipts(core: &LocalCore, news: Bytes) -> Answer {
     let news: proto::Receipts = parse(news)?;
     let mut cursors = news.receipts.iter().map(convert::moved).collect::<Result<Vec<_>, RequestError>>()?;

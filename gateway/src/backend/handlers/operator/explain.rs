@@ -1,5 +1,5 @@
-//! Explains a message. The service reads the stored facts, and this handler adds what only other nodes know: the users'
-//! presence and the progress of the replicas.
+//! Handles an operator's request to explain what happened to a message. The service layer reads the stored facts, and
+//! this handler adds what only other nodes know: the users' presence and the progress of the replicas.
 
 use bytes::Bytes;
 use fanout::service::{ExplainedUsers, Explanation, Finding, Recipient};

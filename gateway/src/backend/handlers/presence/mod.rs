@@ -111,7 +111,8 @@ pub(super) async fn merged_presence(core: &LocalCore, users: &[UserId]) -> (Vec<
     (users.iter().filter_map(|user| known.get(user).copied()).collect(), answers.len())
 }
 
-/// Answers another node's presence query.
+/// Answers another node's query for the presence of some users, as far as this node knows it. `question` is the encoded
+/// query.
 pub(super) fn local_presence(core: &LocalCore, question: Bytes) -> Answer {
     let question: proto::AskPresence = parse(question)?;
     let here = core.tails().presences();

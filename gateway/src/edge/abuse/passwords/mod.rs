@@ -50,7 +50,7 @@ const FAILED_LOGINS_PER_IP_MAX: u64 = 10;
 const FAILURE_COST_UNDER_ATTACK: u64 = 5;
 /// Only this many characters of an account name are compared and logged.
 const NAME_CHARS_MAX: usize = 128;
-/// Retry delay when a queue is full.
+/// The retry delay given to a client when a queue of password attempts is full.
 const BUSY_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Whether an operation makes a core node hash a password.
@@ -122,7 +122,7 @@ impl Expiring for Mutex<TokenBucket> {
 enum AttemptTarget {
     /// An account, identified by its normalized name, which is the same for all spellings of the name.
     Name(String),
-    /// The signed-in user's account.
+    /// The password attempt is against the account of this user, who is already signed in.
     User(UserId),
     /// A registration, in which the secret that could be guessed is the invite code (if the server requires one).
     Registration,

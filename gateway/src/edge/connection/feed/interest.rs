@@ -91,7 +91,7 @@ impl Interest {
         head.kind.has_extras() && head.sender != self.user && Extras::of(head.kind, body).concerns(self.user)
     }
 
-    /// Whether any conversation has a latest seq_id waiting to be sent.
+    /// Whether a notification of any conversation's latest seq_id is waiting to be sent to the client.
     pub fn has_heads(&self) -> bool {
         !self.heads.is_empty()
     }

@@ -86,7 +86,7 @@ impl FollowUp {
 /// Limits on the memory used to deliver messages to one connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// The client counts as lagging once this many bytes are queued.
+    /// The client counts as lagging once this many bytes are queued for sending to it.
     pub outbound_bytes: usize,
     /// Maximum bytes of live log entries buffered for the connection while it awaits subscription responses.
     pub hold_bytes: usize,

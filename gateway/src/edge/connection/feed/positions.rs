@@ -9,7 +9,7 @@ use logstore::id::{ConversationId, SeqId};
 /// Maximum number of conversations for which a connection remembers the last seq_id delivered.
 pub(super) const CONVERSATIONS_MAX: usize = 4096;
 
-/// One connection's position in one conversation.
+/// One connection's delivery position in one conversation.
 #[derive(Clone, Copy)]
 pub(super) struct ConversationPosition {
     /// The newest record that was pushed to the connection or skipped. The next live record must follow it.

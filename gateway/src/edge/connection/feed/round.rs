@@ -85,7 +85,7 @@ impl Feed {
         })
     }
 
-    /// Whether a response to this subscription is still awaited.
+    /// Whether the connection is still waiting for the response to this subscription.
     pub fn waits_for(&self, subscription: PendingSubscription) -> bool {
         let slot = &self.slots[subscription.slot];
         slot.round == subscription.round && matches!(slot.stage, DeliveryStage::Holding(_))

@@ -22,7 +22,7 @@ pub(super) struct NamedEnum {
 enum Values {
     /// An enum whose values are consecutive numbers. The fields are the first number and the values' names, in order.
     From(u32, &'static [&'static str]),
-    /// Numbers with their names.
+    /// The enum's values as explicit pairs of a number and its name.
     Numbers(&'static [(u32, &'static str)]),
     Strings(fn() -> Vec<&'static str>),
 }

@@ -40,7 +40,8 @@ impl Sequencer {
         after.progress(change.node()).ok_or(ChangeRefused::UnknownNode(change.node()))
     }
 
-    /// The progress of the latest change of `node`, from a linearizable read of the cluster map.
+    /// Returns the progress of the latest cluster membership change that concerns `node`, from a linearizable read of
+    /// the cluster map.
     pub async fn change_progress(&self, node: NodeId) -> Result<ChangeProgress, ChangeRefused> {
         let membership = self.membership.as_ref().ok_or(ChangeRefused::NotACluster)?;
         let map = current_map(membership.meta_shard_for_changes().await?).await.ok_or(ChangeRefused::Unavailable)?;

@@ -134,7 +134,7 @@ pub(super) fn register_counters() {
     }
 }
 
-/// Counts a finished repair of a `file`: "segment" or "manifest".
+/// Counts a finished repair in the metrics. `file` is the kind of file that was repaired: "segment" or "manifest".
 pub(super) fn count_repair(file: &'static str) {
     metrics::counter!("skein_repairs_total", "file" => file).increment(1);
 }

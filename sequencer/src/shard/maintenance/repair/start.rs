@@ -227,7 +227,7 @@ impl StartupRepair<'_> {
     }
 }
 
-/// The id of the journal's entry at `index`, if it has one.
+/// Returns the Raft log id of the shard's entry at `index`, if the journal holds such an entry.
 fn entry_id(journal: &Journal, shard: ShardId, index: LogIndex) -> logstore::Result<Option<LogId>> {
     let log = journal.shard_log(shard);
     if !log.first.zip(log.last).is_some_and(|(first, last)| (first..=last.index).contains(&index)) {

@@ -71,7 +71,8 @@ impl RewriteScheduler {
     }
 }
 
-/// The segments that still hold removed data. Reads files on a blocking thread.
+/// Returns the segments whose files still contain data that has been logically removed. Reads files on a blocking
+/// thread.
 pub(in crate::shard::sealing) async fn find_pending_drops(shard: &Shard) -> Result<Vec<SegmentAwaitingRewrite>> {
     let core = shard.core.clone();
     let looked = runtime::blocking(move || find_droppable_data_blocking(&core));

@@ -47,7 +47,7 @@ impl CompactionPolicy {
     }
 }
 
-/// Proposes the merges and rewrites of one shard until it stops.
+/// Proposes segment merges and rewrites for one shard, according to the policy `when`, until the shard stops.
 pub(crate) async fn run(shard: Arc<Shard>, when: CompactionPolicy) {
     let mut rewrites = RewriteScheduler::new(when.drop_within);
     loop {

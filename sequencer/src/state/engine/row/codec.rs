@@ -37,7 +37,8 @@ pub(crate) fn encode_lifetimes_row(lifetimes: &[Lifetime]) -> Bytes {
     value(VERSION, |out| put_message_lifetimes(out, lifetimes))
 }
 
-/// The value of a membership index (`Place`) row. All its information is in the key.
+/// Encodes the value of a membership index (`Place`) row. The value carries no information, because all of it is in the
+/// row's key.
 pub(crate) fn encode_membership_index_row() -> Bytes {
     Bytes::from_static(&[VERSION])
 }

@@ -26,7 +26,7 @@ pub enum Row {
     User(UserRow),
     /// The row stored under `Key::Name`, which maps an account name to its user.
     Name(NameRow),
-    /// The value of `Key::Relation`.
+    /// The state row for one user's side of a 1:1 conversation, stored under `Key::Relation`.
     Relation(RelationRow),
     /// The value of `Key::Outbox`.
     Outbox(OutboxHead),
@@ -57,7 +57,7 @@ pub enum Row {
     Changes(ChangesRow),
     /// The value of `Key::Reactors`: some of the users who reacted to a message.
     Reactors(ReactorsRow),
-    /// The value of `Key::Media`.
+    /// The state row of an uploaded media file, stored under `Key::Media`.
     Media(MediaRow),
     /// The value of `Key::Uploads`.
     Uploads(UploadsRow),

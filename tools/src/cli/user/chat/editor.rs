@@ -27,7 +27,8 @@ pub struct Editor {
     cut: String,
     /// Submitted texts, newest first.
     history: VecDeque<String>,
-    /// The index of the history entry that is shown, and the unsubmitted text that the entry replaced.
+    /// While the user browses their input history: the index of the entry that is shown, and the unsubmitted text that
+    /// the entry replaced.
     recalled: Option<(usize, String)>,
 }
 
@@ -158,7 +159,8 @@ impl Editor {
         }
     }
 
-    /// Moves to the previous line or, from the first line, recalls an older history entry.
+    /// Moves the cursor to the previous line. If the cursor is on the first line, shows the next older entry of the
+    /// input history instead.
     fn move_up(&mut self) {
         match self.line_around(self.cursor).start.checked_sub(1) {
             Some(above) => self.move_to_line(self.line_around(above)),

@@ -139,7 +139,7 @@ impl Drop for RawTerminal {
     }
 }
 
-/// Whether `event` is Ctrl with this letter.
+/// Whether `event` is a press of Ctrl together with the key `letter`.
 pub fn is_control_key(event: &Event, letter: char) -> bool {
     event.as_key().is_some_and(|key| (key.modifiers, key.code) == (CTRL, KeyCode::Char(letter)))
 }

@@ -47,7 +47,7 @@ impl Row for LinkRow {
     }
 }
 
-/// Creates and prints a link.
+/// Creates an invite link to a group, and prints it.
 pub async fn make(make: LinkArgs, signed: &Authenticated, printer: &mut Printer) -> Result<(), Failure> {
     let LinkArgs { group, lasts, uses } = make;
     let group = find_group(&signed.connection, &group).await?;
@@ -61,7 +61,7 @@ pub fn describe(link: &GroupLink) -> String {
     format!("{}: {} uses left, until {}", Uuid::from_u128(link.id.0), link.uses, log_time(link.until))
 }
 
-/// Whether `text` is a link rather than a group's id or name.
+/// Whether `text` is an invite link to a group, rather than a group's id or name.
 pub fn is_link(text: &str) -> bool {
     URL_SAFE_NO_PAD.decode(text).is_ok_and(|bytes| bytes.len() == 32)
 }

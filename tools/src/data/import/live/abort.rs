@@ -42,7 +42,7 @@ impl Row for AbortSummary {
     }
 }
 
-/// Aborts the import of a verified input.
+/// Aborts an unfinished live import. The import is identified by its `input` file, which has already been verified.
 pub fn run(input: &mut File, verified: &Verified, target: &Target<'_>, printer: &mut Printer) -> Outcome {
     let import = derive_import_id(verified)?;
     let summary = block_on(async {

@@ -47,7 +47,7 @@ pub struct Plan {
 
 #[derive(Clone, Copy)]
 enum ImportState {
-    /// The conversation is partly imported: its records are stored up to this seq_id.
+    /// The conversation is partly imported: its records up to this seq_id are already stored.
     Upto(SeqId),
     /// This import has already stored the whole conversation.
     Over,

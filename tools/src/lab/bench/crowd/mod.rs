@@ -39,7 +39,7 @@ struct WorkerHandle {
 }
 
 impl Crowd {
-    /// Starts at least `processes` workers, without connecting yet.
+    /// Starts at least `processes` worker processes for the simulated clients. The clients do not connect yet.
     pub fn start(plan: &CrowdPlan, processes: usize) -> anyhow::Result<Crowd> {
         let room = open_files_max().saturating_sub(RESERVED_DESCRIPTORS).max(1);
         let each = plan.members.len().div_ceil(processes.max(1)).clamp(1, room);
@@ -100,7 +100,7 @@ impl Crowd {
         Ok(all)
     }
 
-    /// Returns how many records have reached every member.
+    /// Returns the number of records that every simulated group member has received.
     pub fn fully_delivered(&mut self) -> u64 {
         self.workers.iter_mut().for_each(|worker| drop(worker.poll_messages()));
         self.workers.iter().map(|worker| worker.through).min().unwrap_or(0)

@@ -36,7 +36,7 @@ pub struct CrowdPlan {
 pub enum WorkerCommand {
     /// Connect the simulated clients (members) that are not connected yet.
     Connect(ConnectParams),
-    /// Disconnect all members, keeping their cursors.
+    /// Disconnect all simulated members. They keep their sync cursors, so that they can resume later.
     Leave,
     /// From now on, disconnected members reconnect after a random delay.
     ComeBack {

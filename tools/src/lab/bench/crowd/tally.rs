@@ -48,7 +48,8 @@ impl DeliveryTracker {
         self.through as u64
     }
 
-    /// Returns (scheduled send time, time of the last delivery) for each record counted by `fully_delivered`.
+    /// For each record that every member has received (as counted by `fully_delivered`), returns its scheduled send
+    /// time and the time at which the last member received it.
     pub fn last(&self) -> Vec<(u64, u64)> {
         self.progress[..self.through].iter().map(|progress| (progress.due_ns, progress.last_ns)).collect()
     }

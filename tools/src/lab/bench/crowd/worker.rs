@@ -269,7 +269,7 @@ impl Worker {
         servers.get(at % servers.len().max(1)).copied().context("there is no server to connect to")
     }
 
-    /// Records that a member has caught up.
+    /// Records that the simulated member at index `at` has caught up on the messages that it missed while disconnected.
     fn mark_caught_up(&mut self, at: usize) -> anyhow::Result<()> {
         let member = &mut self.members[at];
         let ConnectionState::Coming(due_ns) = member.place else { return Ok(()) };

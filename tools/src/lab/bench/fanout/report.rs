@@ -76,7 +76,8 @@ pub struct Report {
 /// The raw measurements of a run.
 pub struct Measured {
     pub load: Load,
-    /// Log bytes per message in this group, and in a group of two.
+    /// The bytes written to the log per message: first for the group being measured, and second for a group with two
+    /// members.
     pub log_bytes: (u64, u64),
     pub floor: CrowdReport,
     pub round: Round,

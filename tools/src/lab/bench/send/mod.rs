@@ -143,7 +143,7 @@ pub fn on_node(args: &Args, globals: &Globals, node: &LocalNode) -> Result<Repor
     measure(args, args.load_parameters()?, &Target::of(globals, node))
 }
 
-/// Like `on_node`, for a local cluster.
+/// Like `on_node`, but runs the send benchmark against a cluster on this machine.
 pub fn on_cluster(args: &Args, globals: &Globals, cluster: &LocalCluster) -> Result<Report, Failure> {
     measure(args, args.load_parameters()?, &Target::of_all(globals, cluster))
 }

@@ -80,7 +80,7 @@ impl Window {
 pub enum ReceiverCommand {
     /// Sending has started. The receiver must measure during the given window.
     Begin(Window),
-    /// Asks the receiver to report the latency of every message, in addition to the percentiles.
+    /// Asks the receiver process to report the latency of every single message, in addition to the percentiles.
     KeepEach,
     /// Sending has ended. Holds each conversation's number of acknowledged messages and its highest seq_id.
     Finish(Vec<(u64, u64)>),

@@ -44,7 +44,7 @@ pub struct ReceiverReport {
     pub send_to_receive: Percentiles,
     /// (scheduled send time, latency) in nanoseconds for each message in the measurement window, if requested.
     pub each: Vec<(u64, u64)>,
-    /// Receipts that were refused.
+    /// The number of the receivers' delivery and read receipts that the server refused.
     pub receipts_refused: u64,
     /// Deliver frames received.
     pub frames: u64,

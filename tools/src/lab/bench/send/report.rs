@@ -22,11 +22,11 @@ pub struct Report {
     /// Shards of the server under load, if its HTTP address is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shards: Option<usize>,
-    /// Connections, half of them sending.
+    /// The number of connections. Half of them send messages, and the others receive them.
     pub connections: usize,
     /// Messages per frame.
     pub batch: usize,
-    /// Requested messages per second, or `None` for a closed loop.
+    /// The requested rate in messages per second. `None` for a closed loop, which sends as fast as the server responds.
     pub rate: Option<f64>,
     /// Number of two-member conversations.
     pub conversations: usize,
@@ -44,7 +44,7 @@ pub struct Report {
     /// The reason that the server gave for the first message that it refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_refusal: Option<String>,
-    /// Acks per second during the measured time.
+    /// Acknowledged messages per second during the measurement period.
     pub sends_per_s: f64,
     /// Deliveries per second during the measured time.
     pub deliveries_per_s: f64,

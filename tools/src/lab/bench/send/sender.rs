@@ -38,7 +38,7 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(15);
 /// Minimum interval between checks for frames that are due to be sent. Waking up for each frame would cost more than
 /// sending it.
 const SEND_CHECK_INTERVAL_NS: u64 = 100_000;
-/// Polling interval for how many messages have reached every receiver.
+/// The interval between checks of how many messages have reached every receiver.
 const DELIVERY_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The longest that one poll of the sockets waits for an event.
 const POLL_TIMEOUT: Duration = Duration::from_millis(20);
@@ -401,8 +401,8 @@ impl Senders {
             flight.conversations.iter().zip(&ack.seq_ids).filter(|(_, seq_id)| **seq_id != 0)
         {
             let (count, highest) = &mut self.acked[conversation as usize];
-            // Acks for different frames may arrive out of order, so a lower seq_id is not an error. Only a repeated
-            // seq_id is counted here. The receivers check the order.
+            // Acks for different frames may arrive out of order, so a seq_id below the highest so far is not an error.
+            // Only a repeat of the highest seq_id is counted as a violation here. The receivers check the order.
             self.counts.order_violations += u64::from(seq_id == *highest);
             (*count, *highest) = (*count + 1, seq_id.max(*highest));
             stored += 1;

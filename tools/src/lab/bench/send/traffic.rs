@@ -18,7 +18,7 @@ use crate::lab::bench::target::Target;
 /// flight.
 const RECEIVERS_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The senders and receivers of a load.
+/// The simulated senders and receivers that generate a benchmark's load.
 pub struct Traffic {
     /// The senders, in this process.
     pub senders: Senders,

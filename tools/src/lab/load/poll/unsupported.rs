@@ -1,4 +1,4 @@
-//! The poller's interface on systems without epoll, where no poller can be created.
+//! A placeholder with the poller's interface, for systems without epoll. Creating a poller always fails there.
 
 use std::io;
 use std::os::fd::AsFd;

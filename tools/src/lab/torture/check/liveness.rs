@@ -14,7 +14,7 @@ pub const AFTER_HEAL_MAX_NS: u64 = 10_000_000_000;
 /// One shard's recovery from one fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recovery {
-    /// Index into the history's faults.
+    /// The index of the injected fault in the run history's list of faults.
     pub fault: usize,
     /// The shard.
     pub shard: u16,
@@ -41,7 +41,8 @@ impl<'a> Liveness<'a> {
         Liveness { faults: &history.faults, end_ns: history.end_ns, firsts }
     }
 
-    /// Adds the sends of one conversation on `shard`.
+    /// Adds the message sends that were observed in one conversation to the liveness check. `shard` is the
+    /// conversation's shard.
     pub fn add_conversation(&mut self, shard: u16, observed: &ConversationHistory<'_>) {
         for (fault, firsts) in self.faults.iter().zip(&mut self.firsts) {
             let Some(place) = fault.shards.iter().position(|&led| led == shard) else { continue };

@@ -36,7 +36,7 @@ async fn accept_and_relay_connections(listener: std::net::TcpListener, namespace
         tokio::spawn(async move {
             let Ok(mut there) = socket.connect(to).await else { return };
             let _ = (from.set_nodelay(true), there.set_nodelay(true));
-            // If either end fails, both are closed.
+            // If either of the two forwarded connections fails, both are closed.
             let _ = copy_bidirectional(&mut from, &mut there).await;
         });
     }

@@ -112,7 +112,7 @@ enum CatchUpPhase {
     /// The server has finished sending catch-up data for every shard, but the client may still have to fetch some
     /// missing records.
     Received,
-    /// [`Event::CaughtUp`] has been emitted.
+    /// The catch-up is complete, and [`Event::CaughtUp`] has been emitted to tell the application.
     Reported,
 }
 

@@ -139,7 +139,8 @@ impl Client {
         self.send(Outgoing::text(conversation, text, clock)).await
     }
 
-    /// Queues a refused message again, as a new message. Returns `None` if `id` is not a refused message.
+    /// Queues a message that the server refused for sending again, as a new message. Returns `None` if `id` does not
+    /// identify a refused message.
     pub async fn retry(&self, id: QueueId) -> Result<Option<QueueId>, StoreError> {
         let id = self.shared.with_store(move |store| store.requeue_refused(id)).await?;
         self.shared.wake_send.notify_one();
@@ -215,7 +216,7 @@ impl Updates {
 }
 
 impl Shared {
-    /// Calls the store on a thread that may block.
+    /// Runs a function that uses the local store, on a thread that may block.
     async fn with_store<T: Send + 'static>(
         &self,
         call: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,

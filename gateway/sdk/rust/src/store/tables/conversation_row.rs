@@ -23,7 +23,8 @@ pub(super) struct ConversationRow {
     pub counted_to: SeqId,
     /// Messages with a higher seq_id than this are known to expire after `state.lifetime_ms`.
     pub lifetime_from: SeqId,
-    /// The seq_id of the last edit, recall or reaction. A history page that was read before it is outdated.
+    /// The seq_id of the conversation's latest edit, recall or reaction record. A history page that was read before
+    /// that record was appended is outdated.
     pub last_change: SeqId,
     /// The user's read position in this conversation, as the server is known to have stored it.
     pub read_reported: SeqId,

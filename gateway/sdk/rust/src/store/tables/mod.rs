@@ -81,7 +81,7 @@ impl Store {
         Ok(store)
     }
 
-    /// Runs queries on one snapshot of the tables.
+    /// Runs `queries` against a single consistent snapshot of the local store's tables.
     fn read<T>(&self, queries: impl FnOnce(&mut Tables<'_>) -> Result<T, StoreError>) -> Result<T, StoreError> {
         self.run_transaction(TransactionBehavior::Deferred, queries)
     }

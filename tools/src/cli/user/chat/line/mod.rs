@@ -30,7 +30,7 @@ const UNACKED_LINES_MAX: usize = 256;
 /// Interval between read receipts.
 const RECEIPT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs the line mode until its input ends.
+/// Runs the chat in line mode (without the full-screen interface) until its input ends.
 pub async fn run(target: Target, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let identity = Identity::of(globals)?;
     let signed = identity.connect().await?;

@@ -14,7 +14,7 @@ use super::super::terminal::{self, Features, RawTerminal, is_control_key};
 const MARKER: &str = "> ";
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
-/// An editor at the bottom of a scrolling terminal.
+/// A text input line at the bottom of a terminal in which other output scrolls.
 pub struct Prompt {
     terminal: RawTerminal,
     editor: Editor,

@@ -37,7 +37,7 @@ pub struct App {
     pub mode: Mode,
     /// An overlay that is drawn over the conversations and receives all key presses.
     pub overlay: Option<Overlay>,
-    /// A message to the user, which is shown until their next key.
+    /// A notice to the user, which is shown until they next press a key.
     pub notice: Option<Notice>,
     /// The number of queued messages that the server has not refused.
     pub unsent_count: usize,
@@ -173,7 +173,7 @@ impl App {
         self.refresh_picker()
     }
 
-    /// Lists the choices of the picker again, if one is open.
+    /// If a picker (an overlay with a list of choices) is open, rebuilds its list.
     pub fn refresh_picker(&mut self) -> Result<(), StoreError> {
         match &mut self.overlay {
             Some(Overlay::Picker(picker)) => picker.refresh(&self.entries, &self.store, &mut self.describer),
@@ -181,7 +181,7 @@ impl App {
         }
     }
 
-    /// Shows the end of a conversation, and its draft in the editor.
+    /// Opens a conversation: shows the end of its history, and puts its draft in the editor.
     pub fn open_conversation(&mut self, conversation: ConversationId) -> Result<(), StoreError> {
         self.return_to_composing();
         // Text that was typed before any conversation was open stays in the editor.

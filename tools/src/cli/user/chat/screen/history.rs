@@ -120,7 +120,7 @@ impl History {
         self.select(None);
     }
 
-    /// Removes the line above the messages that were unread when the conversation was opened.
+    /// Removes the divider line that is drawn above the messages that were unread when the conversation was opened.
     pub fn clear_unread_mark(&mut self) {
         self.unread_after = None;
         self.invalidate();

@@ -28,7 +28,7 @@ pub enum Action {
     Redraw,
     /// Add a message to the send queue.
     Send(Box<Outgoing>),
-    /// Queue the conversation's refused messages again.
+    /// Queue the conversation's messages that the server refused, so that they are sent again.
     Retry(ConversationId),
     /// Delete the conversation's refused messages.
     Discard(ConversationId),

@@ -19,7 +19,7 @@ use crate::cli::user::record::{Names, RecordRow};
 const SHARED_HEADING_WINDOW_MS: u64 = 5 * 60 * 1000;
 /// The width to which the description of an attachment or of custom content is shortened.
 const DESCRIPTION_CELLS_MAX: usize = 200;
-/// The number of bytes of a message that a one-row summary needs at most.
+/// The maximum number of bytes of a message that are needed to summarize it in one screen row.
 const SUMMARY_BYTES_MAX: usize = 1024;
 /// The cells to the left of a message's content: the selection mark and an indent.
 const MARGIN_CELLS: usize = 3;

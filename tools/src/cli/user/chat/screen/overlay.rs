@@ -111,7 +111,7 @@ impl Picker {
 }
 
 impl TextPage {
-    /// Creates a page that is scrolled to its top.
+    /// Creates a page of scrollable text, initially scrolled to the top.
     pub fn new(title: String, lines: Vec<String>) -> TextPage {
         TextPage { title, lines, scrolled_rows: 0 }
     }

@@ -81,7 +81,8 @@ impl Request {
     }
 }
 
-/// Reads the page that precedes a conversation's stored history into the store.
+/// Fetches the page of history just before a conversation's oldest locally stored message, and saves it in the local
+/// store.
 pub async fn load_older(client: Client, conversation: ConversationId) -> Result<Completion, Failure> {
     match client.load_older(conversation, HISTORY_PAGE_RECORDS).await {
         Ok(_) => Ok(Completion::Done),

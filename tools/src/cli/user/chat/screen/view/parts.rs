@@ -10,7 +10,8 @@ use super::super::style::{ACCENT, MUTED, SELECTION_MARK};
 use crate::cli::user::chat::editor::EditorRows;
 use crate::cli::user::chat::text::{measure, truncate};
 
-/// The cells beside an editor's text: the prompt to the left, and a margin to the right.
+/// The number of terminal columns that an editor uses beside its text: for the prompt on the left, and for a margin on
+/// the right.
 pub const EDITOR_MARGIN_CELLS: u16 = 4;
 const PROMPT: &str = " > ";
 
