@@ -32,7 +32,7 @@ impl Texts {
         Texts::from(BufReader::new(source).lines().map(text).collect::<Vec<_>>())
     }
 
-    /// Creates a single text of `bytes` bytes.
+    /// Creates a set of benchmark message texts that holds a single text, `bytes` bytes long.
     pub fn of_bytes(bytes: usize) -> Texts {
         Texts::from(vec![Bytes::from(vec![b'x'; bytes])])
     }

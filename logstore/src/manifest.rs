@@ -382,7 +382,7 @@ impl<'a> ManifestDecoder<'a> {
         let carried = LogIndex(if self.version > VERSION_MIN { self.u64()? } else { 0 });
         let checkpoint = self.checkpoint()?;
         let count = self.u32()?;
-        // Not preallocated, so that a bogus count cannot allocate memory.
+        // Do not preallocate from the segment count in the file, because a corrupt count could cause a huge allocation.
         let mut segments = Vec::new();
         for _ in 0..count {
             segments.push(self.read_segment_info(shard)?);

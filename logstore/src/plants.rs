@@ -15,7 +15,8 @@ pub enum Plant {
     /// Simulates power loss, rather than injecting a bug: writes stay in the process's memory until they are synced, so
     /// that kill -9 acts like a power cut.
     PowerCut = 1,
-    /// Like [`Plant::PowerCut`], but in addition seven out of eight journal syncs do nothing.
+    /// A fault injected for testing. Like [`Plant::PowerCut`], but in addition seven out of eight journal syncs do
+    /// nothing.
     DropSync = 2,
     /// Like [`Plant::PowerCut`], but in addition appends are acknowledged before the journal is written and synced.
     AckBeforeQuorum = 3,
@@ -53,7 +54,7 @@ impl Plant {
         Plant::ReorderPipeline,
     ];
 
-    /// The name used on the command line.
+    /// The name that selects this injected test fault on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Plant::PowerCut => "power-cut",

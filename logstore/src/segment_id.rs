@@ -69,7 +69,7 @@ pub enum Section {
     Directory,
     /// The sparse index of the conversation directory: the offset of each group of rows.
     DirectoryRestarts,
-    /// The index of the state row blocks.
+    /// The index of the segment's blocks of state rows.
     DeltaIndex,
     /// The section that holds the byte offset of each entry in the index of the segment's state row blocks.
     DeltaRestarts,

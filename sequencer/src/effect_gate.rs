@@ -33,7 +33,8 @@ pub(crate) enum Hold {
 #[derive(Default)]
 pub(crate) struct CrossShardDeliveryGate {
     state: Mutex<EffectGateState>,
-    /// Notified when a pause ends or the last in-flight delivery finishes.
+    /// Notified when a pause in the delivery of cross-shard messages ends, or when the last delivery in flight
+    /// finishes.
     changed: Notify,
 }
 

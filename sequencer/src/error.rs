@@ -297,7 +297,8 @@ pub enum ProposalError {
     /// The journal cannot guarantee space for the entry, or the shard has too much data that is not yet written to
     /// segment files.
     NoSpace,
-    /// An earlier command in the same sender's ordered sequence of sends was not accepted.
+    /// The command was refused because an earlier command in the same sender's ordered sequence of sends was not
+    /// accepted.
     PredecessorFailed,
     /// The node is stopping or no longer leads the shard.
     NotLeading,

@@ -75,7 +75,7 @@ pub enum Refusal {
     NoSuchConversation,
     /// The user who made the request is not a member of the conversation.
     NotMember,
-    /// The actor is a member but may not do this.
+    /// The user who issued the command is a member of the conversation, but lacks permission for this action.
     NotAllowed,
     /// No such account.
     NoSuchUser,
@@ -94,7 +94,8 @@ pub enum Refusal {
     SessionOver,
     /// The requested delivered or read position is beyond the conversation's latest seq_id.
     CursorAhead,
-    /// A limit has been reached on the number of members, membership intervals, sessions or pending name claims.
+    /// A limit has been reached on the number of members, of a user's periods of membership in a group, of sessions, or
+    /// of pending reservations of account names.
     LimitReached,
     /// There is a gap in the sequence numbers of the effects (cross-shard messages).
     EffectGap,
@@ -189,7 +190,7 @@ pub struct Applied {
     pub time: TimeMs,
     /// One outcome per command, in command order.
     pub outcomes: Vec<Outcome>,
-    /// Accepted records, in order.
+    /// The records that this log entry added to conversations, in order.
     pub records: Vec<CommittedRecord>,
     /// Imported records, in order. They are stored but not delivered.
     pub imported: Vec<CommittedRecord>,
@@ -209,7 +210,7 @@ pub struct Applied {
 }
 
 impl Applied {
-    /// Creates an empty result for an entry.
+    /// Creates an empty `Applied`, which collects the results of applying the log entry at `index`.
     pub fn new(shard: ShardId, index: LogIndex, time: TimeMs) -> Applied {
         Applied {
             shard,

@@ -16,7 +16,7 @@ use common::{exit, open_files, output, variables};
 use data::{backup, export, import, log};
 use lab::{bench, demo, dev, replay, torture};
 
-// Declared first, because its macros apply only to the modules after it.
+// Declared first, because its macros are visible only in the modules declared after it.
 #[macro_use]
 mod common;
 
@@ -100,7 +100,7 @@ enum Command {
     User(user::Command),
 }
 
-/// Runs the command on this process's command line. `version` is the text for `--version`.
+/// Runs the command given on this process's command line. `version` is the text that `--version` prints.
 pub fn run(version: &'static str) -> std::process::ExitCode {
     // Install the crypto provider before any use of TLS. `ring` is the only provider in this build.
     let _ = rustls::crypto::ring::default_provider().install_default();

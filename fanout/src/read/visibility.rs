@@ -23,7 +23,7 @@ impl Span {
     }
 }
 
-/// The visible records of one conversation.
+/// The set of one conversation's records that a reader is allowed to see.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct VisibleRecords {
     spans: SmallVec<[Span; 1]>,
@@ -52,7 +52,7 @@ impl VisibleRecords {
         VisibleRecords { spans: non_empty_ranges(row.intervals.iter().map(|i| clip(i.join, i.end))) }
     }
 
-    /// Whether the set contains a record.
+    /// Whether the record with seq_id `seq` is in this set of visible records.
     pub fn holds(&self, seq: SeqId) -> bool {
         self.spans.iter().any(|span| (span.first..=span.last).contains(&seq))
     }

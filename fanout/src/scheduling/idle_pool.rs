@@ -39,7 +39,8 @@ pub fn run_when_idle() {
 /// An idle-priority thread that runs jobs for one calling thread. It exits when this handle is dropped.
 pub(crate) struct IdlePriorityThread {
     work: SyncSender<Box<dyn FnOnce() + Send>>,
-    /// A busy marker: each unfinished job holds a clone of this `Arc`.
+    /// Tracks whether the pool is busy: each unfinished job holds a clone of this `Arc`, so its reference count shows
+    /// whether any remain.
     busy: Arc<()>,
     core: usize,
     patience: Duration,

@@ -103,7 +103,8 @@ impl Bots {
         Ok(bots)
     }
 
-    /// Returns a bot if `by` is its owner or an administrator (user 0).
+    /// Returns the details of `bot`, provided that the requesting user, `by`, is the bot's owner or an administrator
+    /// (user 0).
     pub async fn seen_by(&self, by: UserId, bot: UserId) -> Result<BotView, RequestError> {
         let view = self.read_bot(bot).await?;
         view.filter(|view| by == UserId(0) || by == view.bot.owner).ok_or_else(no_such_user)

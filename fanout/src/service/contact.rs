@@ -33,7 +33,7 @@ pub struct Card {
     pub name: String,
     /// The user's profile.
     pub profile: Profile,
-    /// The owner, if this user is a bot.
+    /// The bot's owner, if this user is a bot.
     pub bot_of: Option<UserId>,
 }
 
@@ -422,8 +422,8 @@ fn no_friend_request_error() -> RequestError {
     RequestError::new(Code::NoRequest, "the friend request does not exist or is no longer pending")
 }
 
-/// Whether the filter selects by star or tag. Such a list is always returned in full, because a delta would not tell
-/// the client which contacts no longer match.
+/// Whether the contact filter selects by star or tag. The matching contacts are then always returned in full, because a
+/// list of changes would not tell the client which contacts no longer match.
 fn filters_by_star_or_tag(wanted: &WantedContacts<'_>) -> bool {
     wanted.starred || !wanted.tag.is_empty()
 }

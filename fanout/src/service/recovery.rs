@@ -18,8 +18,8 @@ use super::contact::refresh_write_permissions;
 use super::{Core, group};
 use crate::RequestError;
 
-/// The interval between scans for unfinished operations. An operation found by two consecutive scans has been abandoned
-/// or is running slowly.
+/// The interval between scans for unfinished operations. If two consecutive scans find the same operation, it has
+/// either been abandoned or is running slowly.
 const SCAN_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Periodically finds and resumes unfinished operations, until the services are dropped.

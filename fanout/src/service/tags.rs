@@ -41,7 +41,8 @@ pub(super) fn normalize_tags(tags: &[String]) -> Result<Vec<String>, RequestErro
 
 fn normalize_tag(given: &str) -> Result<String, RequestError> {
     let most = Contact::TAG_BYTES_MAX;
-    // NFC makes a few letters longer. If normalizing would put a tag over the length limit, store the tag as given.
+    // Unicode normalization (NFC) makes a few letters take more bytes. If normalizing would put a tag over the length
+    // limit, store the tag as given.
     let tag = Some(given.nfc().collect::<String>()).filter(|tag| tag.len() <= most).unwrap_or_else(|| given.to_owned());
     if tag.len() > most {
         return Err(RequestError::new(Code::TooLong, format!("a tag is too long: at most {most} bytes")));

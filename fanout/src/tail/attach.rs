@@ -248,7 +248,7 @@ struct Backlog {
     first: Option<SeqId>,
     /// Whether the records after the cursor may include older ones that have already been moved to segment files.
     also_sealed: bool,
-    /// Tracks what has been removed from the conversation.
+    /// The conversation's record of which of its messages have been removed.
     upkeep: Option<Arc<Upkeep>>,
 }
 

@@ -79,8 +79,8 @@ impl Tails {
     }
 }
 
-/// Prefetches everything that subscribing a user to these shards will read. It holds all their locks for about a
-/// microsecond and never waits for one. Busy shards are skipped.
+/// Prefetches the memory that will be read when the user is subscribed to these shards. Holds the shards' locks for
+/// about a microsecond. Never waits for a lock: a shard whose lock is taken is skipped.
 fn prefetch_shards<'a>(tails: impl Iterator<Item = &'a ShardTail>, user: UserId) {
     let (mut states, mut hubs) =
         (SmallVec::<[_; SHARDS_PER_PREFETCH]>::new(), SmallVec::<[_; SHARDS_PER_PREFETCH]>::new());

@@ -28,7 +28,8 @@ use crate::yield_now;
 #[derive(Default)]
 pub(super) struct IncompleteMembershipFilters {
     open: Mutex<OpenFilterGaps>,
-    /// A bitmask ([`ShardMask`]) of the shards whose membership filters are incomplete.
+    /// A bitmask ([`ShardMask`]) of the shards whose Bloom filter of members has missed log entries and so is
+    /// incomplete.
     lanes: AtomicU64,
     opened: Notify,
 }

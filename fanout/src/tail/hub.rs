@@ -29,7 +29,8 @@ pub struct ReceiptsOut {
     pub connections: Vec<ConnectionId>,
 }
 
-/// A version number for a shard's subscriptions. Resetting the hub ends all subscriptions and increments this number.
+/// A version number for a shard's subscriptions. It is incremented whenever the shard's `Hub`, which tracks its
+/// subscribers, is reset and so ends all subscriptions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Generation(u64);
 
@@ -261,9 +262,9 @@ fn decode_membership_body(record: &CommittedRecord) -> Option<MembershipBody> {
     Some(body.expect("the state machine builds a valid body for every membership record"))
 }
 
-/// Calls `tell` for each connection that receives a receipt. The user's own connections always do. If `others` holds a
-/// block list, so do the connections of the other members who are not on that list. Changes to private conversation
-/// settings go only to the user's own connections.
+/// Calls `tell` for each connection that should get a delivery or read receipt. The connections of the user who sent
+/// the receipt always get it. If `others` holds a block list, the receipt also goes to the connections of the other
+/// members who are not on that list. Changes to private conversation settings go only to the user's own connections.
 fn for_each_receipt_recipient(
     audience: &mut ShardSubscribers,
     cursor: &CursorMoved,

@@ -38,8 +38,8 @@ impl LargeGroupSubscribers {
         &self.connections
     }
 
-    /// Returns a new list with connections added (`true`) and removed (`false`). The last change for each connection
-    /// wins.
+    /// Returns a copy of this list of connections with the given changes applied: `true` adds a connection and `false`
+    /// removes it. The last change for each connection wins.
     pub fn after(
         self: &Arc<LargeGroupSubscribers>,
         mut changes: Vec<(ConnectionId, bool)>,

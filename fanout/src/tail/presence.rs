@@ -105,7 +105,7 @@ impl Presences {
         there.map(|(user, _)| *user).collect()
     }
 
-    /// Removes those devices of these users that were connected through a gateway that has gone away.
+    /// Handles the loss of `gateway`: for each of `users`, removes the devices that were connected through it.
     pub fn forget(&self, gateway: GatewayId, users: &[UserId], now: TimeMs) {
         let mut known = self.0.lock();
         users.iter().for_each(|&user| known.remove_devices(user, now, |device| device.gateway == gateway));

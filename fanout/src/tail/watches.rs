@@ -62,7 +62,8 @@ impl Watches {
         self.of.keys().copied().collect()
     }
 
-    /// Records `presence` as reported and returns the watchers to notify.
+    /// Remembers `presence` as the user's last reported status, and returns the users who watch that user and must be
+    /// notified.
     pub fn tell(&mut self, presence: &Presence, now: TimeMs) -> Vec<UserId> {
         let Some(watched) = self.of.get_mut(&presence.user) else { return Vec::new() };
         watched.told = Some(presence.standing);

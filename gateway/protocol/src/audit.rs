@@ -25,7 +25,7 @@ const NAME_FIELDS: [(&str, &str); 6] = [
 /// The response fields that hold the id of an object that the request created, or that the request referred to only by
 /// name.
 const RESULT_ID_FIELDS: [&str; 3] = ["user", "export", "broadcast"];
-/// The recorded value of a field whose content must not be stored.
+/// The placeholder that the audit log records in place of a field whose content must not be stored.
 const OMITTED: &str = "(omitted)";
 /// The maximum number of details in an audit log entry, and the maximum number of values in one detail. Together they
 /// keep an entry small.
@@ -38,9 +38,10 @@ const NAME_BYTES_MAX: usize = 64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Auditing {
-    /// Every request is recorded.
+    /// Every request for this operation is recorded in the audit log.
     Always,
-    /// Only some requests are recorded in the audit log, because a single task makes thousands of them.
+    /// Only a sample of this operation's requests is recorded in the audit log, because a single task makes thousands
+    /// of them.
     Sampled,
     /// Never audited: the operation reveals no credential and no message, or continues an action that is already
     /// recorded.
@@ -84,7 +85,8 @@ impl AuditDetails {
         Some(details)
     }
 
-    /// Adds the ids that a response returns, such as that of a user whom the request gave by name.
+    /// Adds to the audit entry the ids found in the operation's response. For example, the response may give the id of
+    /// a user whom the request identified only by name.
     pub fn add_response(&mut self, operation: Operation, body: &[u8]) {
         let has_conversation = self.fields.iter().any(|(name, _)| name == "conversation");
         let Some(answer) = operation.about().answer.filter(|_| !has_conversation) else { return };
@@ -97,7 +99,7 @@ impl AuditDetails {
         }
     }
 
-    /// Converts the fields to their stored form.
+    /// Converts the audit entry's detail fields to the protobuf form in which they are stored.
     pub fn into_proto(self) -> Vec<proto::AuditDetail> {
         let detail = |(name, mut values): (String, Vec<String>)| {
             if values.len() > VALUES_MAX {

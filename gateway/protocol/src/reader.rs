@@ -13,7 +13,7 @@ pub enum Field {
         /// The decoded varint.
         value: u64,
     },
-    /// Wire type 2: the value is `start..end` of the slice.
+    /// A length-delimited field (protobuf wire type 2). Its value is the bytes `start..end` of the slice being read.
     Bytes {
         /// The field number.
         number: u32,
@@ -33,7 +33,7 @@ pub enum Field {
     Unused,
 }
 
-/// The bytes are not protobuf.
+/// The error for bytes that are not a valid protobuf message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed;
 
@@ -52,7 +52,7 @@ impl<'a> Reader<'a> {
         Reader { bytes, at: start, end }
     }
 
-    /// The next field; `None` at the end.
+    /// Reads the next protobuf field. Returns `None` at the end of the message.
     #[inline]
     #[allow(clippy::should_implement_trait, reason = "callers stop at the first error with `?`")]
     pub fn next(&mut self) -> Result<Option<Field>, Malformed> {

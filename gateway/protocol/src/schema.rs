@@ -30,7 +30,7 @@ pub fn message(name: &str) -> MessageDescriptor {
     found.expect("every message type is defined in client.proto")
 }
 
-/// The descriptors of all messages.
+/// The descriptors of all protobuf message types in the protocol.
 pub fn messages() -> impl Iterator<Item = MessageDescriptor> {
     DESCRIPTOR_POOL.all_messages()
 }

@@ -18,7 +18,7 @@ pub enum Scope {
     Send = 2,
     /// Create groups and change their members.
     Groups = 4,
-    /// Manage the profile, friends and blocked users.
+    /// Allows managing the user's profile, friends and blocked users.
     People = 8,
 }
 

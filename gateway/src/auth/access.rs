@@ -19,7 +19,7 @@ pub enum Role {
     Bot(Scopes),
     /// An administrator of the node.
     Admin,
-    /// An application's backend, limited to its service key's scopes.
+    /// The caller is an application's backend server, and may do only what its service key's scopes allow.
     Service(ServiceScopes),
 }
 

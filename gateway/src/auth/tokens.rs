@@ -24,7 +24,8 @@ pub struct NodeTokens {
 }
 
 impl NodeTokens {
-    /// Issues tokens from `ring`. Access tokens last for `access_lifetime`, and no token outlasts `lifetime_max`.
+    /// Creates a token issuer that signs with the key ring `ring`. Access tokens last for `access_lifetime`, and no
+    /// token lasts longer than `lifetime_max`.
     pub fn new(ring: KeyRing, access_lifetime: Duration, lifetime_max: Duration) -> NodeTokens {
         NodeTokens { ring: ArcSwap::from_pointee(ring), access_lifetime, lifetime_max }
     }

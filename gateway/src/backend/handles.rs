@@ -63,7 +63,8 @@ pub(crate) trait GatewayHandle: TailSink {
     /// Whether a connection is still open.
     fn has_connection(&self, connection: ConnectionId) -> bool;
 
-    /// A connection's credential. Empty once the connection is gone.
+    /// Returns the credential that proves to a core node who the connection's user is. Empty once the connection has
+    /// closed.
     fn credential(&self, connection: ConnectionId) -> Bytes;
 
     /// Delivers a log entry's records to the gateway's connections. A shard's entries must be passed one at a time.

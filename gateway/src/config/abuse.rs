@@ -57,7 +57,7 @@ pub struct AbuseConfig {
     /// Rate limit on wrong passwords for one account from all addresses. Once it is exceeded, each address gets fewer
     /// attempts.
     pub account_login_failures: Rate,
-    /// Wrong service keys from one address.
+    /// Rate limit on wrong service keys from one IP address.
     pub address_service_key_failures: Rate,
     /// Rate limit on the requests of one connection.
     pub connection_requests: Rate,

@@ -169,7 +169,7 @@ pub struct TlsConfig {
 pub struct ClusterConfig {
     /// Listen address for traffic from other nodes.
     pub listen: SocketAddr,
-    /// The `host:port` advertised to other nodes. If empty, `listen`.
+    /// The `host:port` advertised to other nodes. If empty, the value of `listen` is advertised.
     pub address: String,
     /// Nodes to contact in order to join their cluster. Used only by a node that has no replicas yet, or has lost them.
     pub join: Vec<String>,
@@ -269,7 +269,8 @@ pub struct SequencerConfig {
     pub seal_bytes_per_second: Size,
     /// Number of consecutive newly written segments that compaction merges into one.
     pub merge_inputs: usize,
-    /// Trimmed and recalled data is dropped from segments after this long, unless a compaction drops it sooner.
+    /// The time after which trimmed history and recalled messages are removed from segment files. A compaction may
+    /// remove them sooner.
     pub drop_within: Span,
     /// Time between scrubs, which verify all stored files in the background. `"0s"` turns automatic scrubs off.
     pub scrub_interval: Span,

@@ -219,7 +219,7 @@ impl PartialUpload {
         Ok(())
     }
 
-    /// Verifies the size and hash, and moves the file into `stored_path`.
+    /// Verifies the uploaded file's size and hash, and moves the file to its final location, `stored_path`.
     pub(crate) fn finish(mut self) -> Result<(), UploadError> {
         let media = self.guard.media;
         if self.came != self.size {

@@ -26,11 +26,11 @@ pub(crate) type NodeAddressLookup = Arc<dyn Fn(NodeId) -> Address + Send + Sync>
 /// Whether clients can reach a node's HTTP port to transfer media files, and if so at which URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Address {
-    /// The node is reachable at this base URL.
+    /// The node that stores the media is reachable at this base URL.
     At(String),
     /// No base URL is configured for reaching the node.
     Unadvertised,
-    /// The node is not responding to the other nodes of the cluster.
+    /// The node that stores the media is not responding to the other nodes of the cluster.
     Away,
     /// The node that stored the file was removed from the cluster, and the local node has taken over its media files.
     Inherited,

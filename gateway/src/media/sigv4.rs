@@ -12,7 +12,7 @@ use ring::hmac::{HMAC_SHA256, Key, Tag, sign};
 
 use super::signed_url::{hex, percent_encode};
 
-/// The credentials and location of a store.
+/// Signs S3 requests with AWS Signature Version 4. Holds the credentials and the location of the object store.
 pub(super) struct Signer {
     pub(super) key_id: String,
     pub(super) secret: String,
@@ -26,7 +26,7 @@ pub(super) struct Signer {
 /// A request to sign.
 pub(super) struct Request<'a> {
     pub(super) method: &'a str,
-    /// The object's name, of letters and digits.
+    /// The object's key in the S3 bucket. It consists of letters and digits.
     pub(super) key: &'a str,
     /// Headers that the client must send, with lowercase names in ascending order.
     pub(super) headers: &'a [(String, String)],

@@ -32,7 +32,8 @@ pub(crate) struct UploadGuard {
 }
 
 impl UploadLocks {
-    /// Asks the current holder to stop, waits for it, and takes the lock.
+    /// Takes the upload lock for `media`. If another request holds the lock, asks that request to stop and waits until
+    /// it has.
     pub(crate) async fn acquire(&self, media: MediaId) -> UploadGuard {
         loop {
             let before = match self.0.lock().entry(media) {

@@ -21,7 +21,7 @@ pub(super) struct JoinClient {
     /// new replicas.
     pub(super) former_key: Option<u128>,
     pub(super) tls: Option<PeerTls>,
-    /// The readiness state, in which the reason why the node is still waiting is published.
+    /// The node's readiness status. While the node waits to join, the reason for the wait is published there.
     pub(super) readiness: Arc<Readiness>,
 }
 

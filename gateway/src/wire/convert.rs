@@ -328,7 +328,7 @@ pub fn shard_troubles(shard: ShardId, troubles: Vec<String>) -> Option<proto::Sh
     (!troubles.is_empty()).then(|| proto::ShardTroubles { shard: slot(shard), troubles })
 }
 
-/// Converts a node's health.
+/// Converts a node's health report to its protobuf form.
 pub(crate) fn node_health(health: &sequencer::NodeHealth) -> proto::NodeHealth {
     proto::NodeHealth {
         problems: health.problems(),

@@ -96,8 +96,8 @@ number! {
 }
 number! {
     /// The sequence number of a seal (a move of journal entries into a segment file) within its shard: 1, 2, 3, ...
-    /// without gaps. It equals the number of the journal generation (the entries between two seals) that was frozen,
-    /// and 0 means no seal. Not to be confused with [`Ordinal`], which counts messages.
+    /// without gaps. 0 means no seal. The entries between two seals are called a journal generation, and a seal has the
+    /// same number as the generation that it moves. Not to be confused with [`Ordinal`], which counts messages.
     SegmentOrdinal(u64)
 }
 number! {

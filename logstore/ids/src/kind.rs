@@ -27,8 +27,8 @@ impl RecordKind {
     pub const CARD: RecordKind = RecordKind(8);
     /// Forwarded messages, whose content is supplied by the sender.
     pub const FORWARD: RecordKind = RecordKind(9);
-    /// Forwarded messages that the server read from another conversation on the sender's behalf. Clients cannot write
-    /// this kind.
+    /// A bundle of forwarded messages, which the server read from another conversation on the sender's behalf. Clients
+    /// cannot write records of this kind.
     pub const MERGED: RecordKind = RecordKind(10);
     /// A flag bit in the kind. It is set if the message body begins with metadata (`Extras`), such as mentions or a
     /// quote.

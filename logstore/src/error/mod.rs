@@ -62,7 +62,7 @@ pub enum Error {
     NoSuchEntry {
         /// The shard.
         shard: ShardId,
-        /// The first missing index.
+        /// The log index of the first missing entry.
         index: LogIndex,
     },
     /// Part of a segment is corrupt. The rest of the file is unaffected.
@@ -194,7 +194,7 @@ impl Error {
         }
     }
 
-    /// Whether a file is unreadable or corrupt. Other files may be intact.
+    /// Whether this error means that one file is unreadable or corrupt. Other files may be intact.
     pub fn is_damage(&self) -> bool {
         match self {
             Error::Io { operation, .. } => matches!(*operation, "open" | "measure" | "read" | "map"),

@@ -59,7 +59,7 @@ impl OperationKind {
 }
 
 impl QueuedOperation {
-    /// The number of bytes that the operation occupies in its block.
+    /// The number of bytes that this journal write operation occupies in a journal block.
     pub fn bytes(&self) -> usize {
         self.frames.len()
     }
@@ -89,7 +89,7 @@ impl EncodedFrames {
     }
 }
 
-/// Operations and the block that holds their frames.
+/// A batch of journal operations that are written together, and the block that holds their encoded frames.
 pub(crate) struct Batch {
     pub block: BlockBuilder,
     pub works: Vec<QueuedOperation>,

@@ -156,7 +156,7 @@ impl BlockBuilder {
         &self.bytes[BLOCK_HEADER_BYTES..]
     }
 
-    /// The bytes of the frames in this byte range of the block.
+    /// Returns the encoded journal frames that lie in the byte range `offsets` of this block.
     pub fn at(&self, offsets: &Range<u32>) -> &[u8] {
         &self.bytes[offsets.start as usize..offsets.end as usize]
     }

@@ -67,7 +67,7 @@ pub(crate) struct Copy {
     pub from: Position,
 }
 
-/// A cursor over all entries, shard by shard, that finds those stored in one file.
+/// A cursor that walks the journal's entries shard by shard, to find the entries stored in one journal file.
 #[derive(Default)]
 struct EntryCursor {
     file: u32,

@@ -110,7 +110,7 @@ pub(crate) fn path(number: u32) -> String {
     format!("{DIRECTORY}/{number:010}.journal")
 }
 
-/// The path of a file that is being prepared.
+/// The path that journal file `number` has while it is still being prepared for use.
 pub(crate) fn in_preparation_file_path(number: u32) -> String {
     format!("{DIRECTORY}/{number:010}.preparing")
 }

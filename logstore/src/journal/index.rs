@@ -64,7 +64,7 @@ impl Location {
 pub(crate) struct EntryIndex {
     first: u64,
     locations: VecDeque<Location>,
-    /// The total size of all frames, including unsynced ones.
+    /// The total size in bytes of all the journal frames, including those not yet synced to disk.
     frame_bytes: u64,
     /// The number of entries in each file. Files without entries are omitted.
     files: BTreeMap<u32, u32>,

@@ -92,7 +92,7 @@ pub struct JournalFrame<'a> {
 pub struct JournalReplay {
     /// The state of each shard's log after the journal has been replayed.
     pub shards: BTreeMap<ShardId, ShardLog>,
-    /// The block at the end whose write was interrupted, if there is one.
+    /// The partly written block at the end of the journal, if a write was interrupted.
     pub torn: Option<TornBlock>,
 }
 

@@ -25,8 +25,8 @@ pub struct JournalOptions {
     pub tail_cache_bytes: usize,
     /// The maximum number of bytes that may be queued for the journal's writer.
     pub queue_bytes_max: usize,
-    /// After this much idle time, the writer appends an empty block (a proof block). That block records that the last
-    /// acknowledged block was synced.
+    /// After this much idle time, the journal's writer appends an empty block, called a proof block. Its presence
+    /// proves that the last acknowledged block before it was synced.
     pub proof_after: Duration,
     /// Whether recycled files are zeroed before they are used again: see
     /// [`Journal::zero_recycled`](super::Journal::zero_recycled).

@@ -20,8 +20,8 @@ use super::state::{Shared, State};
 
 /// The maximum size of one read, including other shards' frames in between.
 const READ_BYTES_MAX: u32 = 1 << 20;
-/// The largest gap between two wanted frames that one read may span. Copying this many bytes takes about as long as
-/// another read call.
+/// The largest gap between two requested journal frames that are still fetched with a single read. Copying this many
+/// bytes takes about as long as another read call.
 const COALESCED_READ_GAP_BYTES_MAX: u32 = 8 << 10;
 
 /// Reads a shard's entries from the start of `range`, up to about `bytes_max` bytes but at least one entry.

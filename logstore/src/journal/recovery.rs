@@ -37,7 +37,7 @@ pub(crate) struct RecoveredJournal {
     pub journal: Option<u64>,
 }
 
-/// The point at which writing resumes.
+/// The position in the journal at which writing resumes after recovery.
 pub(crate) struct ResumePoint {
     /// The newest file.
     pub file: ReadyFile,

@@ -78,7 +78,7 @@ pub(crate) struct RetiredFile {
 enum RetiredFileAction {
     /// Recycle or remove the file.
     Away,
-    /// Keep the file under another name, because it has unreadable entries.
+    /// Keep the journal file under another name instead of reusing it, because it has unreadable entries.
     Aside,
     /// Keep the file as it is: it is corrupt, and has already been renamed so that it can be repaired.
     IsAside,
@@ -150,8 +150,8 @@ impl Files {
         lives.filter(|life| *life != 0).min().unwrap_or(self.next_number)
     }
 
-    /// Whether preparing spare journal files must be retried later. This is so if it failed, or if a file that must be
-    /// zeroed is still being read.
+    /// Whether preparing spare journal files must be retried later, either because it failed or because a file that
+    /// must be zeroed is still being read.
     pub fn wants_retry(&self, reserve: usize) -> bool {
         self.failure.is_some() || (self.zeroes && !self.preparing && !self.is_complete(reserve))
     }

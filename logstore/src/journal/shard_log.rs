@@ -9,9 +9,9 @@ use crate::id::{LogId, LogIndex};
 pub enum EntryKind {
     /// An empty log entry, which a new Raft leader writes at the start of its term.
     Blank,
-    /// A batch of commands.
+    /// An ordinary Raft log entry, which holds a batch of commands.
     Normal,
-    /// A Raft membership configuration.
+    /// A log entry that holds a Raft membership configuration.
     Membership,
 }
 

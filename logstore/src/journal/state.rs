@@ -175,7 +175,7 @@ impl State {
         lost
     }
 
-    /// The error for an entry that is marked as unreadable.
+    /// Returns the error to report if the shard's entry at `index` is marked as unreadable, and otherwise `None`.
     pub fn lost(&self, shard: ShardId, index: LogIndex) -> Option<Error> {
         let at = *self.shards.get(&shard)?.lost.get(&index)?;
         let affected = format!("shard {shard} entry {index}");

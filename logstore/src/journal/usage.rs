@@ -29,7 +29,7 @@ pub struct JournalUsage {
 pub struct SyncTotals {
     /// The number of journal fsyncs that have been started.
     pub started: u64,
-    /// The number of syncs that have succeeded.
+    /// The number of the journal's disk syncs that have succeeded.
     pub finished: u64,
     /// The time that the successful syncs took.
     pub time: Duration,

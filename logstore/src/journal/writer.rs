@@ -42,7 +42,7 @@ pub(crate) struct Writer {
     proof: Proof,
     /// Each shard's log state, as of the last frame written to the journal.
     checkpoint: Checkpoint,
-    /// The batch being written.
+    /// The batch of queued operations that is being written to the journal file.
     batch: Batch,
     /// The id of the last committed entry of each shard, to be written in the same block as the batch.
     committed: Vec<(ShardId, Option<LogId>)>,

@@ -24,7 +24,7 @@ pub struct DropRules {
     /// Trimmed records above this log index keep their headers for now. These records are in the deduplication window,
     /// so a restart must be able to read their message ids. With `None`, no trimmed record keeps its header.
     pub heads_above: Option<LogIndex>,
-    /// The message lifetimes of each conversation.
+    /// For each conversation, the lifetimes after which its messages expire.
     pub lifetimes: BTreeMap<ConversationId, Vec<Lifetime>>,
     /// The log time against which expiry is evaluated.
     pub now: TimeMs,

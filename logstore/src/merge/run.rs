@@ -28,7 +28,8 @@ pub struct MergeRun<'a> {
     pub set: &'a SegmentSet,
     /// Size options for the segment's blocks and buffers. The segment's content does not depend on them.
     pub options: &'a BuildOptions,
-    /// Called before each write with the number of bytes.
+    /// A callback that limits the merge's write rate. It is called before each write, with the number of bytes to be
+    /// written.
     pub pace: &'a mut Pace<'a>,
 }
 

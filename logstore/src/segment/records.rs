@@ -49,7 +49,7 @@ use crate::id::{
 };
 use crate::record::RecordKind;
 
-/// Bytes of a client_msg_id that are kept uncompressed.
+/// The number of bytes of each `client_msg_id` that a record block stores uncompressed.
 pub(super) const UNCOMPRESSED_ID_BYTES: usize = 10;
 const FLAG_ITEM: u8 = 0x80;
 const END_OF_RUN_MARKER: u8 = 0;

@@ -32,7 +32,7 @@ pub struct Arriving {
 }
 
 impl Arriving {
-    /// Creates an empty file, removing any leftover from an earlier attempt.
+    /// Creates an empty file to receive an incoming segment, removing any file left over from an earlier attempt.
     pub fn begin(disk: &Arc<dyn Disk>, info: &SegmentInfo) -> Result<Arriving> {
         Arriving::create_incoming_segment_at_path(disk, info, temp_path(info))
     }

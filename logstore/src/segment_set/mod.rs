@@ -51,7 +51,8 @@ impl SegmentSet {
         SegmentSet::of(disk, manifest, cache)
     }
 
-    /// Opens the segments of any manifest, for example that of a backup.
+    /// Opens the segments listed in the given manifest, which need not be the shard's current one. It may be a
+    /// backup's, for example.
     pub fn of(disk: &Arc<dyn Disk>, manifest: Manifest, cache: &Arc<BlockCache>) -> Result<SegmentSet> {
         let open = |info: &SegmentInfo| open_listed(disk, info, cache).map(Arc::new);
         let segments = manifest.segments().iter().map(open).collect::<Result<_>>()?;
@@ -334,7 +335,7 @@ impl SegmentSet {
     }
 }
 
-/// Opens a file and checks it against its manifest entry.
+/// Opens a segment file and checks it against `info`, its entry in the manifest.
 fn open_listed(disk: &Arc<dyn Disk>, info: &SegmentInfo, cache: &Arc<BlockCache>) -> Result<Segment> {
     open_and_check_segment(disk, &info.path(), info, cache)
 }

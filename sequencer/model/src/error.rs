@@ -14,7 +14,7 @@ macro_rules! codes {
             /// Every code.
             pub const ALL: &'static [Code] = &[$(Code::$item,)*];
 
-            /// The code with this number.
+            /// Returns the error code with this number, or `None` if the number is unknown.
             #[inline]
             pub fn from_number(number: u32) -> Option<Code> {
                 match number { $($value => Some(Code::$item),)* _ => None }

@@ -58,8 +58,8 @@ pub struct NewMarks {
 }
 
 impl NewMarks {
-    /// Applies this update to the settings in `marks` and returns the result. The parameter `head` is how many of the
-    /// conversation's messages count towards unread totals.
+    /// Applies this update to the conversation settings in `marks`, and returns the result. `head` is the
+    /// conversation's current number of messages of the kinds that count towards unread totals.
     #[inline]
     pub fn over(self, marks: Marks, head: Ordinal) -> Marks {
         let hidden_below = |hidden| if hidden { Ordinal(head.0 + 1) } else { Ordinal(0) };

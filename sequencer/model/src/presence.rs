@@ -20,7 +20,7 @@ impl Presence {
         Presence { user, standing: PresenceStatus::Offline, last_seen }
     }
 
-    /// Merges the presence known to two nodes.
+    /// Merges two nodes' views of one user's presence (online status).
     #[inline]
     pub fn with(self, other: Presence) -> Presence {
         let standing = self.standing.max(other.standing);

@@ -31,7 +31,7 @@ pub enum Change {
     Replace {
         /// The node.
         node: NodeId,
-        /// The replacement. `None` selects the next node that joins.
+        /// The node that replaces the old one. `None` selects the next node that joins the cluster.
         with: Option<NodeId>,
         /// What becomes of the node's media files.
         media: MediaDisposition,

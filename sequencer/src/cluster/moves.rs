@@ -14,7 +14,8 @@ use crate::row::Plan;
 /// The next step that a shard's leader takes in a membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Move {
-    /// Waits until the previous membership change has committed, or until the shard has a leader that is not leaving.
+    /// Make no move yet: wait until the previous Raft membership change has committed, or until the shard has a leader
+    /// that is not leaving.
     Wait,
     /// Completes an interrupted change of voters, by moving the Raft group out of its joint configuration.
     FinishJointChange,

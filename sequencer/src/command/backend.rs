@@ -18,7 +18,7 @@ use crate::codec::{RemainingBytes, layouts};
 pub enum BackendStep {
     /// Adds a service key to the cluster metadata. Applied on the first shard.
     AddServiceKey {
-        /// The key's name, which must be unused.
+        /// The name of the new service key. No other service key may have this name.
         name: String,
         /// The key's permissions as a bit set, which this crate does not interpret.
         scopes: u32,
@@ -52,7 +52,7 @@ pub enum BackendStep {
     Audit {
         /// Idempotency key.
         request: ClientMsgId,
-        /// The encoded entry, which this crate does not interpret.
+        /// The encoded audit log entry, which this crate does not interpret.
         entry: Bytes,
     },
 }

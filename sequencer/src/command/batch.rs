@@ -200,8 +200,8 @@ pub(crate) fn check(payload: &[u8]) -> Result<ValidatedBatch<'_>, Malformed> {
     let mut send_count = 0;
     for _ in 0..count {
         let (head, end) = CommandHeader::read(payload, at)?;
-        // Prefetch into the CPU cache: the `Send` command is later read directly from the payload, and its header ends
-        // on another cache line.
+        // Prefetch the end of the `Send` command's header into the CPU cache. The command is later read directly from
+        // the payload, and its header ends on a different cache line than it starts on.
         payload.get(at + SEND_HEADER_LEN - 1).into_iter().for_each(crate::table::prefetch_line);
         match head.kind {
             SEND_COMMAND_KIND if head.len >= SEND_HEADER_LEN - COMMAND_HEADER_LEN => send_count += 1,

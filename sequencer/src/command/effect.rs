@@ -56,7 +56,8 @@ pub enum Effect {
         /// Of the two users in the 1:1 conversation, the one whose account is stored on the shard that sent this
         /// cross-shard message.
         home_of: UserId,
-        /// Whether the user `home_of` allows the participant with the lower user id to send messages.
+        /// Whether the 1:1 conversation's participant with the lower user id may send messages, as far as one user's
+        /// account is concerned. That user is given in the `home_of` field.
         low_may_send: bool,
         /// Whether the participant in the `home_of` field allows messages from whichever of the two participants has
         /// the higher user id.

@@ -140,7 +140,7 @@ pub enum Command {
     OpenDirect {
         /// The requesting user.
         initiator: UserId,
-        /// The other user. Equal to `initiator` for notes to self.
+        /// The other user in the 1:1 conversation. Equal to `initiator` if the user is writing notes to themselves.
         peer: UserId,
     },
     /// Creates a group. A retry by the same creator gets the same result.
@@ -169,7 +169,8 @@ pub enum Command {
     Effects {
         /// The shard that sent the effects.
         from: ShardId,
-        /// The epoch that the sender's sequence numbers belong to. A restore from a backup starts a new epoch.
+        /// The epoch that the sending shard's sequence numbers for cross-shard messages belong to. A restore from a
+        /// backup starts a new epoch.
         incarnation: u64,
         /// The sequence number of the first cross-shard message in `effects`.
         first: u64,
@@ -340,7 +341,7 @@ layouts! {
 }
 
 impl Command {
-    /// The lowest format level at which a shard accepts this command.
+    /// The lowest data format version (level) that a shard must have to accept this command.
     pub fn level(&self) -> Level {
         self.layout_level()
     }

@@ -60,7 +60,8 @@ pub enum TokenOf {
     Gone {
         /// The token.
         token: Token,
-        /// The cutoff, in log time. A token registered again after this time is not selected.
+        /// The cutoff time, measured by the timestamps of log entries. A push token that was registered again after
+        /// this time is not affected by the command.
         upto: TimeMs,
     },
 }

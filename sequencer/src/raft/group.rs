@@ -345,7 +345,7 @@ impl Group {
         self.shard
     }
 
-    /// The group's status, for display.
+    /// The status of the Raft group, for display.
     pub(crate) fn status(&self) -> GroupStatus {
         let metrics = self.metrics();
         GroupStatus {
@@ -395,8 +395,8 @@ fn raft_config() -> Config {
         // With openraft's own timer disabled, this is only the timeout of one heartbeat call.
         heartbeat_interval: 400,
         enable_pre_vote: Some(true),
-        // A leader that lost unsynced entries in a crash must not resume leading in the same term: it would reuse log
-        // ids.
+        // Do not let a restarted leader resume leading in the same term. If it had lost unsynced entries in a crash, it
+        // would reuse their log ids.
         enable_leader_restore: Some(false),
         // A snapshot here is just the list of segment files, and each `Seal` command produces a new list without
         // involving openraft. openraft sends a snapshot exactly when the follower's next entry has been purged or is
@@ -429,8 +429,8 @@ fn has_recovered(metrics: &RaftMetrics<TypeConfig>) -> bool {
     metrics.current_leader.is_some() && applied_in == Some(metrics.current_term)
 }
 
-/// Returns the new value of `seen` after one poll. `seen` holds the last applied log index, and the milliseconds spent
-/// polling since that index last changed.
+/// Updates the timer that detects a stalled replica after one poll, and returns its new value. The timer, `seen`, holds
+/// the last applied log index and the milliseconds spent polling since that index last changed.
 fn update_stall_timer(seen: (Option<u64>, u64), applied: Option<u64>) -> (Option<u64>, u64) {
     if seen.0 == applied { (applied, seen.1 + STARTUP_POLL_INTERVAL.as_millis() as u64) } else { (applied, 0) }
 }

@@ -147,7 +147,8 @@ async fn query_peers_until_enough_respond(
     }
 }
 
-/// Asks every other node once what this replica had acknowledged, and returns the reports that arrive in time.
+/// Asks every other node, once, which log entries this replica had acknowledged. Returns the reports that arrive in
+/// time.
 async fn query_peers(transport: &dyn Transport, us: Replica, founders: &[NodeId]) -> BTreeMap<NodeId, ReplicaReport> {
     let nodes: BTreeSet<NodeId> = founders.iter().copied().chain(transport.other_nodes()).collect();
     let ask = |node: NodeId| {

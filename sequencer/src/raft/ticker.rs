@@ -359,7 +359,8 @@ impl QuorumAckTracker {
     }
 }
 
-/// A sole voter is elected at once. Any other group holds an election once its leader has been silent for long enough.
+/// Decides whether to start an election. A Raft group's only voter does so at once. Any other group holds an election
+/// once its leader has been silent for `patience`.
 fn election_action(only_voter: bool, silent: Duration, patience: Duration) -> TickAction {
     if only_voter || silent >= patience { TickAction::Election } else { TickAction::Nothing }
 }

@@ -77,7 +77,8 @@ impl fmt::Display for Payload {
     }
 }
 
-/// openraft requires serde, but the journal and the network use the raw bytes.
+/// openraft requires payloads to implement serde's traits. The journal and the network do not use this implementation;
+/// they use the raw bytes.
 impl Serialize for Payload {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(&self.0)

@@ -50,7 +50,7 @@ pub(super) struct CopiedText {
 pub(super) enum CopiedTextOrigin {
     /// A quote of the message with this seq_id in the same conversation.
     Quote(SeqId),
-    /// A forwarded message, originally sent at this time.
+    /// A copy of a forwarded message. The value is the time at which the original was sent.
     Forward(TimeMs),
     /// Text that a group edit record itself contains, such as an announcement or a nickname.
     GroupEdit,

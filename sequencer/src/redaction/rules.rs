@@ -1,4 +1,4 @@
-//! The redactions that one compaction applies.
+//! The redactions (removals of copies of erased users' text) that one compaction applies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -184,7 +184,7 @@ impl UploadsRow {
 /// A user's upload limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UploadTerms {
-    /// Expiry of this upload, in log time.
+    /// The time at which this upload expires, measured by the timestamps of the shard's log entries.
     pub until: TimeMs,
     /// Maximum number of unexpired uploads that a user may have without any message referring to them.
     pub open_max: u32,

@@ -68,7 +68,7 @@ impl PushToken {
 /// A device's address at a push provider.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Token {
-    /// The name of the configured provider.
+    /// The name of the push notification provider, as given in the configuration.
     pub provider: String,
     /// The provider's token for the device.
     pub token: String,

@@ -36,7 +36,8 @@ impl InFlightWindow {
         InFlightWindow(Arc::new(Semaphore::new(APPENDS_IN_FLIGHT_MAX)))
     }
 
-    /// Encodes the requests. Each is yielded only once the number of appends in flight is below the limit.
+    /// Encodes Raft append requests. The next request is yielded only once the number of appends in flight is below the
+    /// limit.
     pub(super) fn encode_requests(
         &self,
         to: Replica,

@@ -140,8 +140,8 @@ impl HeartbeatStream {
                     }
                     tokio::time::sleep(BATCHING_INTERVAL).await;
                     let Ok(room) = self.leaving.clone().try_reserve_owned() else {
-                        // The send queue is full of earlier frames. Try sending the newest heartbeats when this task
-                        // next wakes up.
+                        // The send queue is still full of earlier frames. Unless it has been closed, try sending the
+                        // newest heartbeats the next time this task wakes up.
                         if self.leaving.is_closed() { return }
                         continue;
                     };

@@ -70,7 +70,8 @@ impl NodeIdAllocator {
         NodeIdAllocator::from_node_list(register, String::new(), Box::new(|_| Ok(())))
     }
 
-    /// Handles a join request from a node whose build supports format levels up to `known`.
+    /// Handles a request to join the cluster. `known` is the highest data format version (level) that the joining
+    /// node's build supports.
     pub(super) async fn handle_join<T>(
         &self,
         request: &Request<T>,
@@ -146,7 +147,7 @@ pub async fn assign_node_ids(
 pub enum JoinError {
     /// The node is down, did not respond, or cannot admit a node yet. A retry may succeed.
     Unreachable(String),
-    /// The node refused, for this reason.
+    /// The contacted node refused the join request. The string gives its reason.
     Refused(String),
 }
 

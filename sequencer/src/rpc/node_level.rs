@@ -41,7 +41,8 @@ struct NodeLevelState {
 }
 
 impl NodeLevel {
-    /// Creates a node level that starts at `level`. `store` persists a higher level, and may block.
+    /// Creates the holder of this node's data format version (level), starting at `level`. `store` is called to persist
+    /// a higher level, and may block.
     pub fn new(level: Level, store: impl FnMut(Level) -> io::Result<()> + Send + 'static) -> NodeLevel {
         NodeLevel(Arc::new(NodeLevelState { level: watch::Sender::new(level), store: Mutex::new(Box::new(store)) }))
     }
@@ -101,7 +102,7 @@ impl fmt::Debug for NodeLevel {
 /// The format levels in the headers of an RPC request or response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FormatLevelHeaders {
-    /// The sender's current format level.
+    /// The data format version (level) that the sending node currently uses.
     pub(super) level: Level,
     /// The highest format level that the sender's build supports.
     pub(super) known: Level,

@@ -58,7 +58,7 @@ struct DirectoryState {
     is_refused_as_removed: watch::Sender<bool>,
     /// The peers that have announced a new address in their RPC calls.
     announced: Mutex<BTreeMap<NodeId, ClusterNode>>,
-    /// Counts the changes of `list` and `announced`.
+    /// A counter that is incremented whenever the `list` or `announced` field changes.
     revision: AtomicU64,
     store: Box<StorePeers>,
     /// The version number of the copy of the peer list that is stored on disk.

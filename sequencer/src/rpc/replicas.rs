@@ -84,7 +84,7 @@ impl Replicas {
         self.vetoes.lock().iter().copied().collect()
     }
 
-    /// Lets a replica accept forwarded proposals.
+    /// Registers the handler through which a replica accepts proposals that other nodes forward to it.
     pub(crate) fn set_proposal_handler(&self, leader: Arc<dyn ProposalHandler>) {
         if let Some(replica) = self.by_shard.write().get_mut(&leader.shard()) {
             replica.leader = Some(leader);

@@ -135,7 +135,7 @@ impl Simulation {
         draw()
     }
 
-    /// The machine of the calling task.
+    /// The simulated machine on which the calling task runs.
     pub fn machine() -> Machine {
         current_simulation().machine.get()
     }
@@ -235,7 +235,8 @@ impl SimulationState {
     fn drop_tasks(&self, is_hit: impl Fn(&SimulatedTask) -> bool) {
         let hit: Vec<TaskId> = self.tasks.borrow().iter().filter(|(_, task)| is_hit(task)).map(|(id, _)| *id).collect();
         for id in hit {
-            // Drop outside the borrow, because destructors may spawn or wake other tasks.
+            // Drop the task only after `tasks` is no longer borrowed, because its destructors may spawn or wake other
+            // tasks.
             let lost = self.tasks.borrow_mut().remove(&id);
             drop(lost);
         }

@@ -61,13 +61,13 @@ pub struct SequencerOptions {
     pub shards: u16,
     /// The history id (the id of the data's timeline) to use if a new cluster is created.
     pub history: HistoryId,
-    /// Maximum bytes of commands in one entry.
+    /// Maximum total size in bytes of the commands in one Raft log entry.
     pub entry_bytes_max: usize,
     /// Maximum log entries of one shard that are submitted to Raft and not yet applied.
     pub entries_in_flight: usize,
     /// Maximum commands queued at one proposer.
     pub queue_commands_max: usize,
-    /// Maximum bytes queued at one proposer.
+    /// Maximum total size in bytes of the commands waiting in one shard's proposer to be appended to the log.
     pub queue_bytes_max: usize,
     /// The size, in bytes, of each shard's in-memory buffer of recently applied entries, which is used for live
     /// delivery.

@@ -109,7 +109,7 @@ impl ShardCore {
         state_machine::apply_when_ready(&application, index, payload).await
     }
 
-    /// Waits until everything an entry touches is in memory.
+    /// Waits until all the state rows that the log entry reads or writes are in memory.
     pub(super) async fn ready(self: &Arc<Self>, index: LogIndex, payload: &Bytes) {
         loop {
             let mut loaded = std::pin::pin!(self.prefetcher().loaded.notified());

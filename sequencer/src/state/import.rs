@@ -303,8 +303,8 @@ impl ShardState {
             .get_mut(&conversation)
             .expect("the conversation row exists, because its import is in progress");
         let members = row.group.as_ref().map_or(0, |group| group.member_count);
-        // An empty conversation has no record to take its last timestamp from, so use the timestamp in the import
-        // command.
+        // The conversation's last timestamp normally comes from its newest record. An empty conversation has no record,
+        // so use the timestamp in the import command.
         let last_time = if row.last_seq == SeqId(0) { end.last.2 } else { row.last_time };
         if (row.last_seq, row.last_ordinal, last_time) != end.last || members != end.members {
             return Err(Refusal::ImportMisfit);

@@ -234,7 +234,7 @@ impl ShardState {
         &self.own.unfinished
     }
 
-    /// Counts of trimmed messages.
+    /// This shard's counts of trimmed messages (those removed from the start of their conversations).
     pub fn trimmed(&self) -> Trimmed {
         self.own.trimmed
     }

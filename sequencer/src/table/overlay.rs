@@ -85,7 +85,7 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         self.sweeper.has_evicted
     }
 
-    /// The number of frozen layers. A lookup may have to search each of them.
+    /// The number of frozen (read-only) layers of rows. A lookup may have to search each of them.
     #[cfg(test)]
     pub(crate) fn frozen_count(&self) -> usize {
         self.frozen.len()

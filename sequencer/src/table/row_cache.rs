@@ -76,8 +76,8 @@ impl ClockEvictor {
         for _ in 0..rows.parts() {
             let share = self.bytes_max / rows.one_in(self.hand);
             let part = rows.part_at(self.hand);
-            // The number of added rows that triggers an eviction pass over this hash table. With a very small memory
-            // limit it is 0, so the pass runs without waiting for new rows.
+            // The number of added rows after which an eviction pass over this hash table is due. With a very small
+            // memory limit the number is 0, so the pass runs without waiting for new rows.
             let due = (part.len() / 8 + 1).min(share / size_of::<(K, CachedRow<V>)>() / 8);
             let Some(owed) = self.owed.checked_sub(due) else { return };
             self.has_evicted |= sweep(part, share, &mut going);

@@ -148,7 +148,7 @@ impl<K: Eq, V> Sharded<K, V> {
         found.ok().map(|taken| taken.remove().0.1)
     }
 
-    /// Every row, in no order.
+    /// Iterates over all rows, in no particular order.
     pub fn iter(&self) -> impl Iterator<Item = &(K, V)> {
         self.parts.iter().flat_map(|part| part.iter())
     }

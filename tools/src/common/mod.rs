@@ -1,6 +1,6 @@
 //! Code that all commands share: global options and output, exit codes, saved profiles and connecting to a server.
 
-// Declared first, because macros apply only to the modules after them.
+// Declared first, because its macros are visible only in the modules declared after it.
 #[macro_use]
 mod macros;
 

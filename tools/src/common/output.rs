@@ -56,7 +56,7 @@ impl Globals {
 pub trait Row: Serialize {
     /// Column headings.
     const COLUMNS: &'static [&'static str];
-    /// Returns one cell per column.
+    /// Returns this item as a table row, with one text cell per column.
     fn cells(&self) -> Vec<String>;
 }
 

@@ -55,7 +55,7 @@ pub enum Verdict {
     Allow,
     /// The message is rejected.
     Refuse {
-        /// The reason returned to the sender.
+        /// The reason for rejecting the message, which is returned to its sender.
         reason: String,
     },
 }
@@ -115,7 +115,8 @@ pub struct BeforeSend {
 }
 
 impl BeforeSend {
-    /// Sets up the hook. It is not contacted until the first message.
+    /// Sets up the before-send hook, an external check of outgoing messages. The hook is not contacted until the first
+    /// message is sent.
     pub fn new(judge: Arc<dyn Judge>, options: BeforeSendOptions) -> BeforeSend {
         BeforeSend { options, queue: Arc::new(HookQueue::new(judge)), quotas: Arc::default() }
     }

@@ -67,7 +67,7 @@ impl From<&Limits> for Bounds {
 
 /// An HTTP client for one server.
 pub struct Caller {
-    /// The name used in logs and metrics.
+    /// The name that identifies this HTTP client in logs and metrics.
     name: Arc<str>,
     client: Client,
     clock: Arc<dyn Clock>,

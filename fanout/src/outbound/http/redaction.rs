@@ -23,7 +23,7 @@ fn mask_fragments(sensitive: &[&str], text: &str) -> String {
     let letters: Vec<char> = text.chars().collect();
     let mut is_repeated = vec![false; letters.len()];
     for sensitive in sensitive {
-        // Responses are usually JSON, so also match the JSON-escaped form.
+        // Responses are usually JSON, so also search them for the JSON-escaped form of the sensitive value.
         let quoted = escape_json(sensitive);
         let run = sensitive.chars().count().min(REDACTED_MATCH_CHARS_MIN);
         for (at, letters) in letters.windows(run.max(1)).enumerate().filter(|_| run >= SENSITIVE_CHARS_MIN) {

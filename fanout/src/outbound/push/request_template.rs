@@ -54,7 +54,7 @@ impl RequestTemplate {
         Ok(draft)
     }
 
-    /// Builds the request for these values.
+    /// Builds an HTTP request by filling the template's placeholders with `values`.
     pub fn fill(&self, values: &PlaceholderValues<'_>) -> Result<Request, String> {
         let mut request = Request::new(self.method.clone(), self.render_url(values)?);
         let json = self.json.as_ref().map(|json| json.fill(values, Escaping::Json));

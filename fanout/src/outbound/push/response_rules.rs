@@ -15,7 +15,8 @@ const WILDCARD: &str = "*";
 pub(super) enum Rule {
     /// The push provider's response has this HTTP status code.
     Status(u16),
-    /// The field at this path has this value, compared as text.
+    /// Matches a response in which the field at a path (the first string) has a given value (the second string). The
+    /// values are compared as text.
     Field(String, String),
 }
 

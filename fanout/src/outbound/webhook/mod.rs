@@ -59,7 +59,8 @@ const BOT_PREFIX: &str = "bot/";
 pub(crate) const HOOKS_MAX: usize = 16;
 /// Maximum total number of bot webhooks, even if the configured limit is higher.
 const BOT_HOOKS_MAX: usize = 32;
-// A shard must have room for one log follower per hook, plus one for push notifications.
+// Each webhook and bot webhook follows a shard's log, and so do push notifications. A shard's limit on log followers
+// must allow for all of them.
 const _: () = assert!(1 + HOOKS_MAX + BOT_HOOKS_MAX <= Followers::MAX);
 /// Maximum combined size of URL and secret, because a hook must fit in one cluster metadata value.
 pub(crate) const URL_AND_SECRET_BYTES_MAX: usize = 900;
@@ -377,7 +378,8 @@ impl Hooks {
         for hook in self.all_hooks() {
             let Some(bot) = hook.bot() else { continue };
             let home = self.sequencer.shard_of(ConversationId::system(bot));
-            // Reading this replica's possibly stale state is safe, because a deleted bot can never be restored.
+            // The bot's account is read from this replica, which may be stale. That is safe, because a deleted bot can
+            // never be restored.
             let is_gone = |state: &StateView<'_>| state.user(bot).is_some_and(|row| !row.is_there());
             if home.leads()
                 && matches!(home.look(|state, _| is_gone(state)).await, Ok(true))

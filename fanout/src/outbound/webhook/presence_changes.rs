@@ -66,7 +66,7 @@ impl PresenceChanges {
         self.known.lock().is_there.keys().copied().collect()
     }
 
-    /// Takes the next batch of changes, waiting until there are any.
+    /// Removes and returns the next batch of presence changes. If there are none, waits until there are.
     pub async fn take(&self) -> Vec<Presence> {
         loop {
             let some: Vec<Presence> = {

@@ -92,7 +92,8 @@ pub(in crate::service) async fn finish_pending_deletions(
     Ok(())
 }
 
-/// If this is the system log of a suspended bot, returns the bot and its owner.
+/// If `log` is the system log (notification conversation) of a suspended bot, returns the user ids of the bot and its
+/// owner.
 fn suspended_bot_and_owner_of_log(state: &StateView<'_>, log: ConversationId) -> Option<(UserId, UserId)> {
     let Some(ConversationName::System(user)) = log.name() else { return None };
     state.user(user)?.person().bots.bot().filter(|bot| bot.rests).map(|bot| (user, bot.owner))

@@ -102,7 +102,7 @@ impl Accounts {
         Ok((user, name))
     }
 
-    /// Creates an account without a password, which nobody can sign in to.
+    /// Creates an account without a password. Nobody can sign in to such an account with a password.
     pub(super) async fn create(&self, name: &str, request: ClientMsgId) -> Result<UserId, RequestError> {
         let name = name::normalize_account_name(name, &self.core.limits)?;
         let looks = self.lookalike_keys_if_name_is_free(&name, request).await?;

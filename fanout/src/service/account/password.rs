@@ -180,7 +180,8 @@ fn hashing_failed_error() -> RequestError {
 
 /// A pool thread's loop. Runs until the pool is dropped.
 fn run_hashing_worker(queue: &Mutex<Receiver<HashJob>>, idle_thread: &IdlePriorityThread, memory: &Argon2BufferPool) {
-    // Linux sets priority per thread. Where that is unavailable, hashing competes with other work.
+    // Lower this thread's priority, which Linux allows per thread. If that fails, password hashing competes with other
+    // work for the CPU.
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::setpriority_process(Some(rustix::thread::gettid()), HASH_THREAD_NICE) {
         tracing::warn!(%error, "cannot lower the priority of password hashing; it may delay messages");

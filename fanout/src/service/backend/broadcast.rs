@@ -87,7 +87,7 @@ pub(super) async fn send_broadcasts(core: Weak<Core>) {
     }
 }
 
-/// Returns whether any batch was sent.
+/// Proposes the next batch of the broadcast on each shard that this node leads. Returns whether any batch was sent.
 async fn send_one_batch_per_shard(core: &Core) -> bool {
     let broadcasts: Vec<Broadcast> = core.sequencer.facts().broadcasts().collect();
     if broadcasts.is_empty() || core.sequencer.is_read_only() {

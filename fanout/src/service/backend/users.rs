@@ -23,7 +23,7 @@ const ACCOUNTS_PER_SEARCH: usize = 8192;
 /// Number of accounts whose rows are read together.
 const ACCOUNTS_PER_READ: usize = 256;
 
-/// An account, as a backend sees it.
+/// A user's account, as it is shown to an application's backend server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UserSummary {
@@ -74,7 +74,8 @@ impl Backend {
         Ok(UserPage { users, next_after: candidates.next_after })
     }
 
-    /// The lowest account ids above `after` in the whole cluster, reading up to `per_shard` ids from each shard.
+    /// Returns the lowest account ids in the whole cluster that are greater than `after`. Reads at most `per_shard` ids
+    /// from each shard.
     async fn account_ids_after(&self, after: UserId, per_shard: usize) -> Result<AccountIds, RequestError> {
         let shards = self.core.sequencer.shards();
         catch_up::catch_up(shards.iter().collect()).await;

@@ -216,8 +216,8 @@ impl Removals {
             return Err(no_such_user());
         }
         erase(&self.core, user).await?;
-        // Wait for the local replicas. A follower that has not applied the erase command yet would list no erasures,
-        // which the caller would take to mean "done".
+        // Wait until the local replicas have caught up. A follower that has not applied the erase command yet would
+        // list no pending erasures, and the caller would conclude that the erasure is complete.
         for shard in self.core.sequencer.shards() {
             shard.fresh().await?;
         }

@@ -182,8 +182,8 @@ impl ShardSweep<'_> {
     /// Returns the earliest time of a record that some webhook may not have received yet. The result is never further
     /// back than the maximum webhook age. Returns `None` if all webhooks are caught up.
     fn oldest_undelivered_webhook_time(&self, sealed: &SegmentSet, now: TimeMs) -> Option<TimeMs> {
-        // Ignore the log positions of deleted webhooks. This shard may still store one, if it could not be informed of
-        // the deletion.
+        // Ignore the log positions of deleted webhooks. This shard may still store such a position, if it could not be
+        // informed of the webhook's deletion.
         let told = self.shard.read(|state, _| {
             let hooks = state
                 .followers()

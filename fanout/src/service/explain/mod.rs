@@ -22,7 +22,7 @@ use crate::read::blocks::Blocks;
 use crate::tail::Presence;
 use crate::{Code, Extras, RequestError};
 
-/// The users whom an explanation covers.
+/// Selects the users for whom the delivery of a message is explained.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum ExplainedUsers {

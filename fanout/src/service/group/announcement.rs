@@ -38,8 +38,8 @@ impl Groups {
         })
     }
 
-    /// Lists the members who have confirmed the announcement or, with `without`, who have not. Only for the owner and
-    /// admins.
+    /// Lists the members who have confirmed reading the group's announcement. If `without` is set, lists those who have
+    /// not. Only the group's owner and admins may call this.
     pub async fn confirmed(
         &self,
         reader: UserId,

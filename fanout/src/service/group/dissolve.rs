@@ -63,7 +63,8 @@ pub(in crate::service) async fn finish_dissolution(shard: &Shard, group: Convers
     Ok(())
 }
 
-/// The owner of a dissolved group that still has members.
+/// Returns the group's owner if the group has been dissolved but still has members to be removed. Otherwise returns
+/// `None`.
 fn owner_if_still_dissolving(state: &StateView<'_>, group: ConversationId) -> Option<UserId> {
     let row = state.conversation(group)?;
     let is_dissolved = row.settings.as_ref().is_some_and(|settings| settings.is_dissolved);

@@ -264,7 +264,7 @@ fn visible_member_count(state: &StateView<'_>, reader: UserId, group: Conversati
 /// Number of member rows read under one lock.
 const ROWS_PER_READ: usize = 1024;
 
-/// A batch of a group's members, and the cursor for the next.
+/// A batch of a group's members, and the cursor for reading the next batch.
 struct MemberBatch {
     members: Vec<(UserId, Role, SeqId)>,
     next_after: Option<UserId>,

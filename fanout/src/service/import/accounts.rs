@@ -34,7 +34,7 @@ struct NameClaim {
 }
 
 impl NameClaim {
-    /// The key in the table of account names that this claim reserves.
+    /// The key that this claim (a reservation of a name) occupies in the table of account names.
     fn name_key(&self) -> &str {
         claimed(&self.name, &self.looks)
     }

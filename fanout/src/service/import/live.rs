@@ -118,7 +118,7 @@ impl Imports {
     }
 }
 
-/// Proposes the import steps for one shard until each is accepted or refused, or the deadline passes.
+/// Proposes the import commands for one shard, retrying until each is accepted or refused, or the deadline passes.
 async fn propose_steps_with_retry(
     shard: Arc<Shard>,
     mut steps: Vec<(usize, Import)>,

@@ -38,8 +38,8 @@ use crate::{Code, RequestError};
 const BATCH_PAUSE_MIN: Duration = Duration::from_millis(10);
 const BATCH_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The pause after storing a batch of cursor updates is this duration, times the number of updates, times the number of
-/// shards. A node can thus store 5,000 updates a second before its pauses get longer.
+/// After a batch of delivered and read positions is stored, the pause lasts this duration, times the number of updates,
+/// times the number of shards. A node can thus store 5,000 updates a second before its pauses get longer.
 const BATCH_PAUSE_PER_UPDATE: Duration = Duration::from_micros(200);
 
 /// The maximum number of buffered cursors per shard, about 6 MiB. Beyond that, clients are told to retry later.
@@ -333,7 +333,8 @@ impl ReceiptsInner {
     }
 }
 
-/// Stores the buffered cursors of the shard at index `position` in batches, until the services are dropped.
+/// Stores one shard's buffered delivered and read positions in batches, until the services are dropped. `position` is
+/// the shard's index in the list of shards.
 async fn run_replication_loop(inner: Weak<ReceiptsInner>, position: usize, buffer: Arc<CursorBuffer>) {
     loop {
         let _ = tokio::time::timeout(BATCH_PAUSE_MAX, buffer.filled.notified()).await;
@@ -347,7 +348,8 @@ async fn run_replication_loop(inner: Weak<ReceiptsInner>, position: usize, buffe
     }
 }
 
-/// Returns the pause after storing a batch of `moves` cursor updates, on a node with `shards` shards.
+/// Returns how long to pause after storing a batch of delivered and read positions. `moves` is the number of updates in
+/// the batch, and `shards` is the node's number of shards.
 fn pause_after_batch(moves: usize, shards: usize) -> Duration {
     BATCH_PAUSE_PER_UPDATE
         .saturating_mul(u32::try_from(moves * shards).unwrap_or(u32::MAX))

@@ -42,7 +42,7 @@ pub(super) struct PushDecider {
 pub(super) enum Decision {
     /// Send these notifications. Each comes with the time at which its device token was registered.
     Wake(Vec<(Notification, TimeMs)>),
-    /// Decide again after this many milliseconds.
+    /// Wait this many milliseconds, and then decide again whether to send the push notification.
     Wait(u64),
     /// Send nothing.
     Leave(SkipReason),
@@ -80,7 +80,8 @@ impl PushDecider {
         let Some(seen) = shard.look(|state, _| ConversationView::from_state(state, call, large)).await? else {
             return Ok(Decision::Leave(SkipReason::NotHis));
         };
-        // Most users have the message by now, so skip the presence query for them.
+        // Most users have already received the message by the time its notification is due, so skip the presence query
+        // for them.
         let reached = seen.row.read.max(seen.row.delivered);
         if reached >= call.seq {
             return Ok(Decision::Leave(SkipReason::Reached));

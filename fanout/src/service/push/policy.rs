@@ -60,13 +60,13 @@ pub(super) enum PushVerdict {
 pub(super) enum SkipReason {
     /// The user is not, or is no longer, someone who should be notified of the message.
     NotHis,
-    /// The user has already received the message on another device.
+    /// Send no push notification, because the user has already received the message on another device.
     Reached,
     /// The user is active on one of their devices.
     Present,
     /// No notification is sent, because the message is too old.
     Old,
-    /// The message has been removed.
+    /// Send no push notification, because the message has been removed.
     Removed,
     /// The user has no device registered for notifications.
     NoDevice,

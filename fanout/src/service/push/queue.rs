@@ -119,8 +119,9 @@ impl Queue {
         self.requeue(call, at, None);
     }
 
-    /// Like `schedule_retry`, for a notification that reached only some of the user's devices. Those devices must not wait for
-    /// the retry, so a newer message becomes due after the usual minimum interval between notifications.
+    /// Like `schedule_retry`, for a notification that reached only some of the user's devices. The devices that it did
+    /// reach must not be held up by the retry. So a notification for a newer message is still due after the usual
+    /// minimum interval between notifications.
     pub fn schedule_partial_retry(&mut self, call: PendingPush, at: TimeMs, now: TimeMs) {
         let opens = at.min(TimeMs(now.0 + NOTIFICATION_INTERVAL_MIN_MS));
         let has_newer = self.places.get(&call.place).is_some_and(|waiting| waiting.next.is_some());

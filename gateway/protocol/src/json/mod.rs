@@ -91,7 +91,7 @@ pub enum Form {
     Uuid,
     /// Text. Bytes that are not UTF-8 are written as base64, under the field's name plus `_base64`.
     Text,
-    /// Base64, for any other bytes.
+    /// Bytes of any other kind, written in JSON as Base64.
     Base64,
 }
 

@@ -51,9 +51,9 @@ pub enum Error {
     /// The request does not fit into a frame; nothing was sent.
     #[error("the request is {bytes} bytes, more than the frame limit of {limit}")]
     TooLarge {
-        /// Size of the whole frame.
+        /// The size in bytes of the whole frame that the request would need.
         bytes: usize,
-        /// The server's frame size limit.
+        /// The server's limit on the size of a frame, in bytes.
         limit: usize,
     },
 }

@@ -39,7 +39,7 @@ impl Tls {
         Tls::with_roots(load_root_certificates(file)?)
     }
 
-    /// Trusts the certificates in a PEM text.
+    /// Creates a TLS configuration that trusts the root certificates in `pem`.
     pub fn with_pem_roots(pem: &[u8]) -> Result<Tls, String> {
         Tls::with_roots(parse_root_certificates(pem, &"the PEM text")?)
     }

@@ -47,8 +47,8 @@ pub struct Transfers {
 }
 
 impl Transfers {
-    /// Trusts the system's root certificates and those in the PEM file `more`. Media may be served by a different host
-    /// than messages.
+    /// Creates an HTTP client that trusts the system's root certificates and those in the PEM file `more`. Media may be
+    /// served by a different host than messages.
     pub fn new(more: Option<&Path>) -> Result<Transfers, String> {
         Transfers::with_extra_roots(more.map(tls::load_root_certificates).transpose()?)
     }

@@ -15,7 +15,7 @@ const CONNECTION_SECONDS: f64 = 300.0;
 /// The largest permitted difference between a gateway's load and the mean, as a fraction of the mean.
 const IMBALANCE_MAX: f64 = 0.15;
 
-/// The connections of each gateway, or `None` while it is down.
+/// The number of connections on each gateway, or `None` for a gateway that is down.
 type Snapshot = [Option<u64>; GATEWAYS];
 /// A policy for choosing a gateway. It returns the index of the candidate gateway to which a client connects.
 type Policy = fn(&[Candidate], &mut StdRng) -> usize;

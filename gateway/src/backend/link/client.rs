@@ -56,7 +56,7 @@ pub(crate) struct Handshake {
     pub(crate) keys: PublicKeys,
     /// Whether connections can fail over to this core node without resubscribing.
     pub(crate) resumes: bool,
-    /// Whether the core is stopping or drained, so that the gateway must use another.
+    /// Whether the core node is stopping or drained, so that the gateway must switch to another core node.
     pub(crate) is_leaving: bool,
     /// The cluster's core nodes. Empty if the core is standalone or does not report them.
     pub(crate) cores: Vec<CoreAddress>,
@@ -221,7 +221,7 @@ impl CoreLink {
         &self.channel
     }
 
-    /// The shard leaders, if the core has reported them.
+    /// The leader node of each shard, if the core node has reported the leaders to this gateway.
     pub(crate) fn leaders(&self) -> Option<Arc<BucketRangeLeaders>> {
         self.leads.lock().clone()
     }
@@ -241,7 +241,7 @@ impl CoreLink {
         self.led.increment(messages);
     }
 
-    /// Stops sending requests. Those already sent are still answered.
+    /// Stops sending requests to the core node. Requests that were already sent still get their responses.
     pub(crate) fn finish(&self) {
         self.sends.finish();
         self.reads.finish();
@@ -370,7 +370,7 @@ impl CoreLink {
         watermarks.begin_resuming_delivery(count, connections);
     }
 
-    /// Reports a connected device.
+    /// Reports to the core node that one of the user's devices is connected to this gateway.
     pub(crate) fn register_device(&self, user: UserId, device: &Device, proof: Bytes) {
         let device = Some(wire::device(device));
         self.reads.notify(question::What::Here(proto::Here { user: user.0, device, proof }));

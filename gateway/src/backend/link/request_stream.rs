@@ -24,8 +24,8 @@ use super::{BATCH_BYTES, MESSAGE_BYTES_MAX};
 /// Maximum bytes of queued requests. The gateway disconnects from an unresponsive core node, so the queue only has to
 /// absorb a burst of a second or two.
 const QUEUED_BYTES_MAX: usize = 64 << 20;
-/// Maximum number of requests in flight. Enough for every connection to subscribe to one or two shards at a time, plus
-/// the same number of sends.
+/// Maximum number of requests in flight to a core node. It allows every connection to have one or two shard
+/// subscription requests in flight at a time, and as many sends.
 const IN_FLIGHT_MAX: usize = 1 << 18;
 
 /// The reason a request has no response.
@@ -33,7 +33,7 @@ const IN_FLIGHT_MAX: usize = 1 << 18;
 pub(crate) enum Unanswered {
     /// The queue is full.
     Full,
-    /// The core is gone and never received the request.
+    /// The core node is no longer connected, and it never received the request.
     Unsent,
     /// The connection to the core node was lost, and the request's outcome is unknown.
     Lost,

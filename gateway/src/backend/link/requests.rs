@@ -133,9 +133,9 @@ impl RequestHandler {
         Ok(answered.boxed())
     }
 
-    /// Removes invalid messages. A gateway validates messages before it assigns their sequence numbers, so this finds
-    /// any only if the gateway's limits are looser than this node's. A removal leaves a gap in the numbers, so the
-    /// messages after it must be resent in a new send epoch (a new run of ordered sends).
+    /// Removes invalid messages from a send request. A gateway validates messages before it assigns their sequence
+    /// numbers, so invalid ones arrive only if the gateway's limits are looser than this node's. A removal leaves a gap
+    /// in the numbers, so the messages after it must be resent in a new send epoch (a new run of ordered sends).
     fn remove_invalid_messages(&self, sender: UserId, messages: &mut Vec<Outgoing>) -> Vec<(usize, RequestError)> {
         let (mut refusals, mut position) = (Vec::new(), 0);
         messages.retain(|message| {
@@ -235,8 +235,8 @@ impl RequestHandler {
             bodies: announce.bodies,
         };
         let (core, followed, attaching) = (self.served.core.clone(), self.followed.clone(), self.attaching.clone());
-        // Subscribe in a separate task, which finishes even if the gateway disconnects. In that case the task must undo
-        // the subscription.
+        // Subscribe in a separate task, which runs to completion even if the gateway disconnects. If the gateway does
+        // disconnect, that task must undo the subscription.
         let announcing = tokio::spawn(async move {
             let room = attaching.acquire_owned().await.ok();
             let answer = core.subscribe(shard, subscription).await;

@@ -11,7 +11,8 @@ impl<G: GatewayHandle> RemoteCore<G> {
     pub(crate) async fn run_gateway_listing_exchange_loop(cores: Weak<Self>, directory: Arc<GatewayDirectory>) {
         while let Some(cores) = cores.upgrade() {
             let next = tokio::time::Instant::now() + REFRESH_INTERVAL;
-            // Wait for the link to a core node, so that a gateway sends its listing as soon as it has connected.
+            // Wait for the link to a core node, so that the gateway sends its listing (its entry in the list of
+            // gateways offered to clients) as soon as it has connected.
             if cores.wait_for_link(next).await.is_some() {
                 cores.exchange_listings(&directory).await;
             }

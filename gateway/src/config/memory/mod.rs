@@ -144,9 +144,10 @@ impl MemoryPlan {
         };
         let mut budget = MemoryBudget::new(self.shared_bytes());
         budget.resident_bytes_max = self.budget / 4 * 3;
-        // Leave the last tenth of the budget for requests in flight and for writing segments, which both continue after
-        // the node starts refusing messages. Set no such threshold if the explicitly configured sizes alone exceed the
-        // budget, because refusing messages could not then keep the process within it.
+        // Start refusing messages at nine tenths of the memory budget. The last tenth is left for requests in flight
+        // and for writing segments, which both continue after refusals begin. Set no such threshold if the explicitly
+        // configured sizes alone exceed the budget, because refusing messages could not then keep the process within
+        // the budget.
         if self.explicitly_configured_bytes() <= self.budget {
             budget.resident_bytes_critical = self.budget / 10 * 9;
         }

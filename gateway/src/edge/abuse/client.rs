@@ -98,7 +98,7 @@ impl Client {
         Ok(())
     }
 
-    /// Applies the user's limits from now on. Only the first call has an effect.
+    /// Applies the signed-in user's rate limits to this connection from now on. Only the first call has an effect.
     pub(crate) fn sign_in(&self, claims: &Claims, now: Instant) {
         self.release_pending_connection();
         self.signed_in.get_or_init(|| {

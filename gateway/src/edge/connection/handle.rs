@@ -82,8 +82,8 @@ pub struct SharedState {
     pub heads_scheduled: bool,
     /// Bytes that the connection's I/O task has picked up but not yet written to the socket.
     writing: usize,
-    /// This connection's share of the gateway's total of queued output: the bytes of `out` and `writing` that are
-    /// currently included in that total.
+    /// This connection's share of the gateway's count of queued output bytes. It is the number of bytes in the `out`
+    /// and `writing` buffers that have been added to that count.
     counted: usize,
     /// Whether the connection is marked in the gateway's bitmap of lagging connections.
     is_lagging: bool,
@@ -96,7 +96,8 @@ pub struct SharedState {
 /// When to wake a connection's I/O task to write queued output. Greater values are more urgent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
-    /// No wakeup is needed: nothing was queued, or it goes out with output that is already waiting.
+    /// The connection's task need not be woken: either nothing was queued, or the new output will be written together
+    /// with output that is already waiting.
     #[default]
     Never,
     /// Wake the connection's I/O task after a short delay, because none of the output queued so far is urgent.
@@ -113,7 +114,7 @@ pub enum Urgency {
 pub(crate) struct DriverInstructions {
     /// Close the connection once all queued output is written.
     pub(crate) close: bool,
-    /// The connection must not start any new requests.
+    /// Whether the connection is draining before it closes, and so must not start any new requests.
     pub(crate) drain: bool,
     /// Start a catch-up: the client had fallen behind, and has now read enough of its queued output.
     pub(crate) catch_up: bool,
@@ -296,8 +297,8 @@ impl Connection {
         self.requests.load(Ordering::Acquire)
     }
 
-    /// Whether the requests in flight are below both `requests_max` and `bytes_max`. If not, the connection's I/O task
-    /// is woken when a request finishes.
+    /// Whether the requests in flight number fewer than `requests_max` and total fewer than `bytes_max` bytes. If not,
+    /// the connection's I/O task is woken when a request finishes.
     pub(crate) fn accepts_requests(&self, requests_max: usize, bytes_max: usize) -> bool {
         let takes = || {
             self.requests.load(Ordering::SeqCst) < requests_max && self.request_bytes.load(Ordering::SeqCst) < bytes_max

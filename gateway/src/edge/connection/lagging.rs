@@ -30,7 +30,7 @@ impl LaggingSet {
         LaggingSet { words, count: AtomicUsize::new(0) }
     }
 
-    /// Whether no connection is lagging.
+    /// Whether no connection is lagging, that is, too slow at reading its output to receive live records.
     pub fn is_empty(&self) -> bool {
         self.count.load(Ordering::Relaxed) == 0
     }

@@ -12,7 +12,7 @@ use prost::Message;
 use crate::wire::operation::Operation;
 use crate::wire::proto;
 
-/// The presence state of one connection.
+/// One connection's state for presence, that is, for following whether other users are online.
 #[derive(Debug, Default)]
 pub struct PresenceState {
     /// Whether the device is in the background.

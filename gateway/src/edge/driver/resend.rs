@@ -43,7 +43,7 @@ const BATCH_BYTES_MAX: usize = 64 << 10;
 
 /// A send request whose messages can be decoded again when they have to be resent.
 pub(super) trait Request {
-    /// Returns the request's messages that were to be forwarded to the shards, in order.
+    /// Returns, in order, those of the request's messages that were meant to be forwarded to the shards.
     fn messages(&self) -> Vec<Outgoing>;
 }
 
@@ -95,7 +95,7 @@ struct RecoveringConversation {
 /// Messages to forward to the core node together, as one batch. It is forwarded after all earlier batches.
 #[derive(Clone, Debug)]
 pub(super) struct Batch {
-    /// Identifies the batch in [`Resends::answered`].
+    /// The number that identifies this batch of messages in a later call to [`Resends::answered`].
     pub(super) number: u64,
     /// The messages, in send order.
     pub(super) messages: Vec<Outgoing>,

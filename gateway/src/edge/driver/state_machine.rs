@@ -76,7 +76,7 @@ pub struct StateMachine {
     opened: Instant,
     /// When the last complete frame arrived. Bytes that never form a complete frame do not reset the idle timeout.
     heard: Option<Instant>,
-    /// Since when the client has read none of its queued output.
+    /// The time since which the client has read none of its queued output. `None` if the client is not stalled.
     stalled: Option<Instant>,
     closing: Option<Instant>,
     expires: Option<TimeMs>,

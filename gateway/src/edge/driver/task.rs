@@ -37,8 +37,9 @@ use crate::edge::session::{Gateway, count_admin_refusal};
 use crate::wire::frame::{self, Frame, Header};
 use crate::wire::operation::{Operation, Who};
 
-/// How long a closing socket is still read; `LINGER_BYTES_MAX` limits the bytes. Reading prevents a TCP reset from
-/// overtaking the last frames.
+/// How long the server keeps reading from a socket that it is closing. `LINGER_BYTES_MAX` limits how many bytes it
+/// reads. Closing with unread data would cause a TCP reset, which could make the client lose the last frames sent to
+/// it.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 const LINGER_BYTES_MAX: usize = 1 << 20;
 /// How long reading pauses after a refused password guess, so that a client that ignores the retry delay costs little.
@@ -293,7 +294,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
         }
     }
 
-    /// Decodes and starts buffered requests for as long as the limits allow.
+    /// Decodes the client's buffered frames and starts their requests, for as long as the connection's limits allow.
     fn process_frames(&mut self) {
         self.more = false;
         let now = Instant::now();

@@ -30,8 +30,8 @@ pub(crate) enum SessionStatus {
     In,
     /// The session has ended, or no core node accepts the key that signed the token.
     Over(RequestError),
-    /// The status cannot be determined: no core node is responding, or the caller is an administrator, who has a key
-    /// but no account.
+    /// Whether the caller's session is still valid cannot be determined: no core node is responding, or the caller is
+    /// an administrator, who has a key but no account.
     Unknown,
 }
 

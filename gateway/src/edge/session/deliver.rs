@@ -32,8 +32,8 @@ const LARGE_GROUP_CONNECTIONS: usize = 128;
 #[derive(Default)]
 pub(super) struct ShardDeliveryState {
     scheduler: Mutex<DeliveryScheduler>,
-    /// Whether a task is working through this shard's pending deliveries, so that some may remain. Changed only under
-    /// the scheduler's lock.
+    /// Whether a task is currently working through this shard's pending deliveries. If so, some deliveries may still be
+    /// pending. Changed only under the scheduler's lock.
     is_served: AtomicBool,
 }
 
@@ -106,7 +106,7 @@ impl Gateway {
     }
 }
 
-/// The context for writing a shard's entries into connection queues.
+/// The state needed while delivering a shard's log entries to the output queues of client connections.
 struct DeliveryContext<'a> {
     gateway: &'a Gateway,
     slab: RwLockReadGuard<'a, Slab>,

@@ -234,7 +234,7 @@ impl Gateway {
         self.shards.binary_search_by_key(&number, |shard| convert::slot(*shard)).ok()
     }
 
-    /// Whether the gateway is draining.
+    /// Whether the gateway is draining, that is, closing its connections gracefully in order to stop.
     pub(crate) fn is_stopping(&self) -> bool {
         self.stopping.is_cancelled()
     }

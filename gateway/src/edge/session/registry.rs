@@ -22,7 +22,7 @@ pub struct Registry {
     budget: Arc<OutputBudget>,
 }
 
-/// Connections by slab index.
+/// A table of connections, looked up by their integer index in a slab allocator.
 #[derive(Default)]
 pub struct Slab {
     places: Vec<Option<Arc<Connection>>>,

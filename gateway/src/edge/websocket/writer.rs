@@ -181,7 +181,7 @@ impl Writer {
     }
 }
 
-/// Splits a sequence of whole protocol frames.
+/// Splits a buffer of complete protocol frames into the individual frames.
 fn split_frames(mut frames: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let length = u32::from_le_bytes(*frames.first_chunk::<4>()?) as usize;

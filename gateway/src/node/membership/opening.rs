@@ -72,7 +72,8 @@ impl PreparedNode {
             }
             _ => OpenError::Other(error::from_logstore(failure, dir)),
         })?;
-        // A sole founder has no peer that could tell it that the cluster exists already. It would create a second one.
+        // A node that is its cluster's only initial node has no peer to tell it that the cluster already exists. If it
+        // started with an empty journal, it would create a second cluster.
         if member.file.nodes.len() == 1 && member.joined.is_none() && journal.shards().is_empty() && !is_founding(dir) {
             close(journal).await;
             return Err(OpenError::Lost(ReplicaLossCause::Missing, self.founder_without_journal_error()));
@@ -141,7 +142,8 @@ impl PreparedNode {
     }
 }
 
-/// Closes the journal of a start that has failed. That failure is reported, and not one of the closing.
+/// Closes the journal after the node has failed to start. An error while closing is not reported, because the startup
+/// error is the one that matters.
 async fn close(journal: Journal) {
     let _ = tokio::task::spawn_blocking(move || journal.close()).await;
 }

@@ -84,8 +84,8 @@ impl PreparedNode {
         let path = self.config.data_dir.join(REJOINING_FILE);
         match read_toml::<Rejoining>(&path)? {
             Some(rejoining) if Some(rejoining.former_key.0) == self.identity.key => {
-                // The `REJOINING_FILE` is kept after a failure, because the cluster may already have admitted an
-                // earlier process with the key in that file.
+                // Keep the `REJOINING_FILE` after a failure. An earlier run of this node may already have been admitted
+                // to the cluster with the key in that file.
                 let remedy = format!("start again, or remove {} to use the old replicas", path.display());
                 let joined = self
                     .join_client(member, rejoining)?

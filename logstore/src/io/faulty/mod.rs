@@ -339,8 +339,8 @@ impl DataFile for FaultyFile {
         let file = &mut state.files[self.file];
         match attempt {
             Ok(()) => {
-                // Only dirty data is written. The bytes of a failed sync are no longer dirty, so this sync does not
-                // write them either.
+                // Simulate the kernel: a sync writes only dirty data. Bytes whose earlier sync failed are no longer
+                // marked dirty, so this sync does not write them either.
                 for change in std::mem::take(&mut file.unsynced) {
                     change.apply(&mut file.durable);
                 }

@@ -45,8 +45,8 @@ pub(super) enum DirectoryEntryChange {
 
 pub(super) struct InjectedFailure {
     pub operation: Operation,
-    /// The number of attempts left until the injected failure. If `always` is set, it stays at 1, so every further
-    /// attempt fails.
+    /// How many more attempts of the operation it takes until the injected failure occurs. If `always` is set, the
+    /// count stays at 1, so every further attempt fails.
     pub countdown: u64,
     pub always: bool,
     pub kind: io::ErrorKind,

@@ -7,7 +7,7 @@ use super::{Joining, LinkId};
 /// A decoding error: a description of the input that was expected.
 pub(super) type Expected = &'static str;
 
-/// A value that can be stored as a field.
+/// A value that can be encoded as one field of a stored group edit.
 pub(super) trait Field: Sized {
     /// Passes the value's bytes to `out`.
     fn write(&self, out: &mut impl FnMut(&[u8]));

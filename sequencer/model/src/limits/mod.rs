@@ -39,7 +39,7 @@ macro_rules! limits {
 pub struct Limit {
     /// The limit's key in the `[limits]` section of the configuration.
     pub name: &'static str,
-    /// The value used unless the configuration sets one.
+    /// The limit's value if the configuration does not set one.
     pub default: u64,
     /// The unit of the limit's value, such as "bytes".
     pub unit: &'static str,

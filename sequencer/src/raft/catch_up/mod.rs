@@ -41,7 +41,7 @@ pub(crate) enum CatchUpRequest {
         /// The leader's manifest (its list of the shard's segment files), encoded as it is on disk.
         manifest: Bytes,
     },
-    /// A chunk of one segment file.
+    /// A chunk of one segment file, sent to a replica that is catching up.
     Piece {
         /// The segment.
         segment: Identity,

@@ -43,8 +43,8 @@ impl CatchUpProgress {
         CatchUpGuard { behind: self.clone(), node }
     }
 
-    /// Returns the log index after which a replica still needs journal entries. That is the end of its log (`last`), or
-    /// the end of the segments that it is receiving if that is higher.
+    /// Returns the log index after which the replica on `node` still needs journal entries. That is the higher of
+    /// `last` (the end of its log) and the end of the segments that it is receiving.
     pub(crate) fn index_before_first_needed_entry(&self, node: NodeId, last: LogIndex) -> LogIndex {
         self.caught_up_to.lock().get(&node).map_or(last, |upto| last.max(*upto))
     }

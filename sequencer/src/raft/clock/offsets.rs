@@ -58,7 +58,8 @@ pub(crate) struct PeerClocks {
 #[derive(Clone, Copy, Debug)]
 struct ClockSample {
     ahead: ClockOffset,
-    /// Uncertainty: half the round-trip time, since the clock may have been read at any point during it.
+    /// The uncertainty of the measured clock offset, in milliseconds. It is half the round-trip time, since the peer
+    /// may have read its clock at any point during the round trip.
     doubt_ms: i64,
     at: Instant,
 }

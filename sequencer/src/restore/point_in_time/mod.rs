@@ -50,7 +50,7 @@ pub struct Reached {
     pub planted: Planted,
     /// The index of the last entry of the original log that the restored shard has applied.
     pub upto: LogIndex,
-    /// The log time at entry `upto`.
+    /// The timestamp of the log entry whose index is in the `upto` field.
     pub time: TimeMs,
     /// Whether the shard had to be restored to a point before the target time. This happens if its next log entry
     /// applied a message from another shard, and that shard had not sent the message by its own restore point.

@@ -239,7 +239,8 @@ static DEFAULT_PERSON: Person = Person {
 };
 
 impl UserRow {
-    /// The account's `Person` data, or the default values if the account stores none.
+    /// The account's `Person` data (such as its contacts and privacy settings), or the default values if the account
+    /// stores none.
     pub fn person(&self) -> &Person {
         self.person.as_deref().unwrap_or(&DEFAULT_PERSON)
     }

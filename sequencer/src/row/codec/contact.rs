@@ -45,7 +45,7 @@ pub(super) fn put_person(out: &mut impl Sink, person: &Person) {
     put_bots(out, &person.bots);
 }
 
-/// Reads the `Person` in a user's row.
+/// Decodes the `Person` part of a user's row: the account status, privacy settings, profile and contacts.
 pub(super) fn read_person(f: &mut Fields<'_>) -> Result<Person, Malformed> {
     let (standing, others) = (f.field()?, f.u8()?);
     let (policy, seen_by) = (decode_packed_tag(f, others & 3)?, decode_packed_tag(f, (others & !HAS_BOTS) >> 2)?);

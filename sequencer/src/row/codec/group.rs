@@ -129,7 +129,7 @@ pub(super) fn put_member_group_data(out: &mut impl Sink, data: &InGroup) {
     out.u64(data.confirmed.0);
 }
 
-/// The inverse of [`put_member_group_data`].
+/// Decodes a member's group-specific data, as encoded by [`put_member_group_data`].
 pub(super) fn read_member_group_data(f: &mut Fields<'_>) -> Result<InGroup, Malformed> {
     let (wrote_at, nickname, confirmed) = (TimeMs(f.u64()?), f.text()?, SeqId(f.u64()?));
     let data = InGroup { wrote_at, nickname, confirmed, name_at_leave: None };

@@ -95,7 +95,7 @@ pub(crate) fn put_edit_body(body: &EditBody<'_>) -> Bytes {
     out.freeze()
 }
 
-/// The inverse of [`put_edit_body`].
+/// Decodes the body of an edit record, as encoded by [`put_edit_body`].
 pub(crate) fn read_edit_body(bytes: &[u8]) -> Result<EditBody<'_>, Malformed> {
     let mut f = Fields::new(bytes, 0);
     Ok(EditBody { kind: EditBodyPrefix.read(&mut f)?, seq: SeqId(f.u64()?), content: f.rest() })
@@ -152,7 +152,7 @@ pub(crate) fn put_recall_body(body: &RecallBody) -> Bytes {
     out.freeze()
 }
 
-/// The inverse of [`put_recall_body`].
+/// Decodes the body of a recall record, as encoded by [`put_recall_body`].
 pub(crate) fn read_recall_body(bytes: &[u8]) -> Result<RecallBody, Malformed> {
     let mut f = Fields::new(bytes, 0);
     let [version, flags, r0, r1] = f.array("the body of a recall record")?;

@@ -34,7 +34,7 @@ pub struct ConversationRow {
 }
 
 impl ConversationRow {
-    /// The lowest format level that can store this row.
+    /// The lowest data format version (level) in which this row can be stored.
     pub(crate) fn level(&self) -> Level {
         if self.upkeep.as_ref().is_some_and(|upkeep| upkeep.has_level_3_fields()) { Level::THIRD } else { Level::FIRST }
     }
@@ -47,14 +47,14 @@ pub struct DirectRow {
     /// One bit for each of the two shards that store the users' accounts. It is set once that shard has reported who
     /// may send.
     pub heard: u8,
-    /// Whether each user exists. There is one bit for each of the two shards that hold the users' accounts, set if that
-    /// shard has reported that its user exists.
+    /// Whether each of the 1:1 conversation's two users exists. There is one bit per user, set once the shard that
+    /// holds the user's account has reported that the user exists.
     pub exists: u8,
     /// Whether the user with the lower id may send. There is one bit for each of the two shards that hold the users'
     /// accounts, set if that shard allows it.
     pub low: u8,
-    /// Whether the user with the higher id may send. There is one bit for each of the two shards that hold the users'
-    /// accounts, set if that shard allows it.
+    /// Whether the 1:1 conversation's user with the higher id may send messages. There is one bit for each of the two
+    /// users, set if the shard that holds that user's account allows the sending.
     pub high: u8,
 }
 

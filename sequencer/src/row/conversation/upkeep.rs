@@ -100,7 +100,8 @@ impl Upkeep {
     /// The share of [`Self::RECALLED_MAX`] available to members who recall their own messages. The rest is reserved for
     /// group admins and operators.
     pub const RECALLED_BY_MEMBERS_MAX: usize = Self::RECALLED_MAX / 4 * 3;
-    /// Maximum recalled messages per member, so that one user cannot exhaust the conversation's limit.
+    /// Maximum number of one member's messages in a conversation's list of recalled messages, so that one user cannot
+    /// fill the whole list.
     pub const RECALLED_OF_ONE_MAX: usize = Self::RECALLED_MAX / 4;
 
     /// Whether the record's body is gone, because the message was recalled or the conversation's oldest records were

@@ -21,7 +21,7 @@ pub struct JoinLink {
     pub by: UserId,
     /// The log time at which the link expires.
     pub until: TimeMs,
-    /// The number of uses left.
+    /// How many more times the join link can be used.
     pub uses: u32,
 }
 

@@ -110,7 +110,8 @@ impl GroupSettings {
         *self == GroupSettings::default()
     }
 
-    /// Whether the settings are valid for storing: not all defaults, and with sorted, bounded lists.
+    /// Whether the group settings are valid for storing: at least one differs from its default, and their lists are
+    /// sorted and within their size limits.
     pub fn is_sound(&self) -> bool {
         let silenced = self.silenced.windows(2).all(|pair| pair[0].user < pair[1].user);
         let pending = self.pending.windows(2).all(|pair| pair[0].user < pair[1].user);

@@ -22,8 +22,8 @@ pub struct MergedSpan {
     pub level: Level,
     /// The index of the log entry that requested the merge.
     pub asked_at: LogIndex,
-    /// A segment number. The merge drops the data that had already been trimmed, recalled or erased when that segment
-    /// was written. 0 drops nothing.
+    /// Selects what the merge removes: the data that had already been trimmed, recalled or erased when the segment with
+    /// this number was written. If 0, the merge removes nothing.
     pub drops: SegmentOrdinal,
     /// Trimmed records that come from log entries after this index keep their headers. When the merge was requested,
     /// those records were still in the dedup window (the recent period in which retries are recognized).

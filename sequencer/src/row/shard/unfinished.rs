@@ -16,7 +16,7 @@ use logstore::id::{ConversationId, LogIndex};
 
 use crate::Refusal;
 
-/// An operation in progress.
+/// An operation that takes several commands, and that has begun but not yet finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Begun {
     /// The conversation that the operation applies to.

@@ -605,7 +605,8 @@ impl LeaderResponse {
     }
 }
 
-/// Decodes a response. `None` if it is malformed or has the wrong number of results.
+/// Decodes the leader's response to a forwarded proposal. Returns `None` if the response is malformed or does not have
+/// exactly `commands` results.
 fn decode_response(bytes: &[u8], commands: usize) -> Option<ForwardedAnswer> {
     match ForwardedAnswer::decode(bytes) {
         Ok(answer) if answer.results.len() == commands => Some(answer),

@@ -280,8 +280,9 @@ impl ShardOpener {
     /// everything committed.
     async fn start_shards(self: &Arc<Self>, ids: BTreeSet<ShardId>, recovered: &mut RecoveredShards) -> Result<()> {
         let mut waiting = VecDeque::from(try_join_all(ids.into_iter().map(|id| self.start_shard(id))).await?);
-        // A repair can delay one shard for long. Peers must not reach the others meanwhile, because they would hand over
-        // leaderships to replicas that accept no proposals yet.
+        // Let peers reach the shards only now, all together. A repair can delay one shard's start for a long time. If
+        // peers could reach the other shards meanwhile, they would transfer leadership to replicas that do not accept
+        // proposals yet.
         waiting.iter().for_each(|one| self.register(&one.group));
         for one in &waiting {
             one.group.initialize(&self.others.voters).await?;

@@ -88,7 +88,7 @@ fn is_disk_full(maintenance: &Maintenance) -> bool {
         || maintenance.running_replicas().iter().any(|core| core.sealing().lacks_disk_space())
 }
 
-/// The health of the peers that respond in time.
+/// Collects the health reports of the peers that respond in time.
 async fn peer_reports(maintenance: &Maintenance) -> Vec<NodeHealth> {
     let nodes = maintenance.peers.nodes();
     let reports = join_all(nodes.into_iter().map(|node| runtime::within(CHECK_INTERVAL, maintenance.health_of(node))));

@@ -19,8 +19,8 @@ const WINDOW_SAMPLES: usize = 5;
 /// The two thresholds at which a disk starts to count as slow. Its syncs must take at least this duration, and at least
 /// this multiple of most peers' sync times.
 const BECOMES_SLOW: (Duration, u32) = (Duration::from_millis(100), 4);
-/// A disk that already counts as slow stays slow while its syncs exceed both thresholds: a duration, and a multiple of
-/// most peers' sync times.
+/// The thresholds for a disk that already counts as slow: a duration, and a multiple of most peers' sync times. The
+/// disk keeps counting as slow while its sync times exceed both.
 const STAYS_SLOW: (Duration, u32) = (Duration::from_millis(50), 2);
 
 /// The recent sync times of the local journal.
@@ -56,8 +56,9 @@ impl SyncTimes {
         sorted.get(sorted.len() / 2).copied()
     }
 
-    /// The threshold for the peers' sync times. If most peers are slower than this, this node's disk does not count as
-    /// slow. `None` if this disk is fast enough whatever the peers report. `is_slow` is the previous verdict.
+    /// The sync time that peers are compared with: if most peers take longer than this, this node's disk does not count
+    /// as slow. `None` if this disk is fast enough whatever the peers report. `is_slow` says whether the disk counted
+    /// as slow at the previous check.
     pub(super) fn peer_sync_time_threshold(&self, is_slow: bool) -> Option<Duration> {
         let (own, (threshold, factor)) = match is_slow {
             true => (self.median()?, STAYS_SLOW),

@@ -23,7 +23,7 @@ pub(super) struct RecentMemoryGrowth {
 }
 
 impl RecentMemoryGrowth {
-    /// Records a measurement that was taken `elapsed` after the previous one.
+    /// Records a measurement of memory use, taken `elapsed` after the previous measurement.
     pub(super) fn observe(&mut self, dedup_bytes: u64, resident_bytes: u64, elapsed: Duration) {
         self.dedup.observe(dedup_bytes, elapsed);
         self.resident.observe(resident_bytes, elapsed);

@@ -25,7 +25,8 @@ const OWNER_SEARCH_ROWS_PER_BATCH: usize = 1024;
 pub(super) enum MemberLookupResult {
     /// The membership change is a retry. This is the result of its earlier, accepted attempt.
     Repeated(std::result::Result<Outcome, Refusal>),
-    /// The successor to the group's owner. It is 0 if there is none, and applies only if the change removes the owner.
+    /// The user who becomes the group's owner if the membership change removes the current owner. 0 if there is no
+    /// successor.
     Heir(UserId),
 }
 

@@ -89,11 +89,13 @@ struct QueuedProposal {
 enum ProposerEvent {
     /// A message now has its final outcome: it can no longer be refused with a temporary error.
     Decided(PipelineSlot, ConversationId),
-    /// The client's send epoch (a run of ordered sends) has ended. Any further message from that epoch must be refused.
+    /// The client's send epoch (a numbered sequence of sends that must stay in order) has ended. Any further message
+    /// from that epoch must be refused.
     Ended(PipelineSlot, ConversationId),
     /// The client connection with this id has closed.
     Closed(ConnectionId),
-    /// The search of segment files for an old message id has finished. The connection's commands were waiting for it.
+    /// The search of the segment files for an earlier use of an old message id has finished. The commands of the given
+    /// connection were waiting for this result.
     LookedUp(IdempotencyKey, ConnectionId, Result<IdLookupResult, ProposalError>),
     /// The lookup of member data that a group change was waiting for has finished.
     FoundOfChange(IdempotencyKey, ConnectionId, Result<MemberLookupResult, ProposalError>),
@@ -247,7 +249,7 @@ fn adds_messages(command: &Command) -> bool {
 }
 
 impl ProposalQueue {
-    /// Queues the proposal, or returns it if the queue is closed.
+    /// Queues the proposal. If the queue is closed, hands the proposal back to the caller.
     fn push(&mut self, queued: QueuedProposal) -> Option<QueuedProposal> {
         if self.closed {
             return Some(queued);

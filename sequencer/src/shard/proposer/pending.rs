@@ -27,9 +27,10 @@ pub(super) struct QueueQuotaUsage {
     pub(super) bytes: usize,
 }
 
-/// How the proposal will be answered.
+/// Whether the proposal gets a single reply, or a reply assembled from the several log entries that it was split
+/// across.
 enum ReplyMode {
-    /// The proposal has not been split across log entries so far, so it gets a single reply.
+    /// The proposal's commands have not been split across log entries so far, so one reply covers all of them.
     Whole(Reply),
     /// The proposal's commands were split across log entries, so their results are collected separately.
     Pieces(SplitResults),

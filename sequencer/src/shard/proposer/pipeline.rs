@@ -21,8 +21,8 @@ use logstore::id::{ConnectionId, ConversationId};
 
 use crate::PipelineSlot;
 
-/// Maximum number of tracked pipelines. There is one per connection and conversation, and each takes 56 bytes. Above
-/// this limit all pipelines are dropped, and their clients resend with a higher epoch number.
+/// Maximum number of tracked pipelines. A pipeline keeps one connection's sends to one conversation in order, and takes
+/// 56 bytes. Above this limit all pipelines are dropped, and their clients resend with a higher epoch number.
 const PIPELINES_MAX: usize = 1 << 20;
 
 /// Whether a message may be proposed now, given its position in its connection's send order.

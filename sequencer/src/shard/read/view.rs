@@ -50,7 +50,8 @@ impl ShardCore {
                 Err(missing) => match self.load_missing_rows(brought, missing).await {
                     Ok(more) => (brought, attempts) = (more, attempts + 1),
                     Err(error) => {
-                        // The future is boxed to keep it out of every read's state, since it is rarely needed.
+                        // Box the retry future. It is rarely needed, and would otherwise enlarge the future of every
+                        // read.
                         Box::pin(retry.wait(self, error)).await?;
                         (brought, attempts) = (Brought::default(), 0);
                     }

@@ -178,7 +178,8 @@ impl Sealing {
         self.synced.fetch_min(last.0, Ordering::AcqRel);
     }
 
-    /// Whether the journal has synced all the log entries that the pending seal `frozen` will write to a segment.
+    /// Whether the journal has synced all the log entries that will be written to a segment file for `frozen`, a `Seal`
+    /// command whose segment is still pending.
     fn is_synced(&self, frozen: &PendingSeal) -> bool {
         self.synced.load(Ordering::Acquire) >= frozen.checkpoint.index().0
     }

@@ -25,7 +25,8 @@ use crate::{BatchBuilder, Command, Error, Result};
 const BLOCK_CACHE_BYTES: u64 = 8 << 20;
 /// Row cache size. An entry touches a few thousand rows.
 const ROW_CACHE_BYTES: usize = 32 << 20;
-/// Size of the in-memory buffer of recently applied entries. Nothing reads it during a replay.
+/// Size of the in-memory buffer of recently applied entries. The size hardly matters here, because nothing reads the
+/// buffer during a replay.
 const TAIL_BYTES: usize = 1 << 20;
 /// No write rate limit, since no other work is waiting for the disk.
 const NO_RATE_LIMIT: u64 = u64::MAX;

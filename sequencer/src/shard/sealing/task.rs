@@ -101,8 +101,9 @@ async fn seal_on_blocking_thread(shard: &Arc<Shard>, frozen: &PendingSeal, bytes
     made.map_err(|_| Error::Raft { shard: shard.id(), what: "the node is stopping".to_string() })?
 }
 
-/// Builds a segment from the log entries that the pending seal `frozen` covers, and adds it to the manifest. Readers
-/// use the segment from then on. Does nothing if segments installed from another replica already hold those entries.
+/// Builds a segment file from the log entries covered by `frozen`, a `Seal` command whose segment is still to be
+/// written, and adds the segment to the manifest. Readers use the segment from then on. Does nothing if segments
+/// installed from another replica already hold those entries.
 pub(super) fn build_segment_for_seal(
     core: &ShardCore,
     journal: &Journal,

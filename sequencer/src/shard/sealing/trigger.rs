@@ -15,8 +15,8 @@ use super::journal_retention;
 /// Normally, log entries are moved to a segment file (sealed) once they are old enough. That is skipped if they hold no
 /// records and total at most this many bytes. Otherwise readiness probes alone would fill disks with empty segments.
 const SKIP_EMPTY_SEGMENT_BYTES_MAX: u64 = 64 << 10;
-/// Entries that keep old journal files from being freed are moved to a segment (sealed) early, but only once they are
-/// this old. The space is not freed until that segment is built.
+/// Minimum age of log entries before they are moved to a segment file early because they keep old journal files from
+/// being freed. The journal space is not freed until that segment is built.
 const JOURNAL_PINNING_AGE_MIN_MS: u64 = 10_000;
 /// Interval for checking the age of the entries that are not yet in a segment file. All shards of a node check at the
 /// same moment.

@@ -135,8 +135,8 @@ impl ShardState {
         Outcome::Done
     }
 
-    /// Tells the shard of a 1:1 conversation whether each of its two users may write, as far as the account of user
-    /// `home_of` is concerned. Runs on the shard that stores that account.
+    /// Tells the shard of a 1:1 conversation whether each of its two users may send messages, according to one user's
+    /// account. `home_of` is the id of that user, and this runs on the shard that stores their account.
     fn publish_direct_write_permissions(&mut self, home_of: UserId, other: UserId, exists: bool, out: &mut Applied) {
         let conversation = ConversationId::direct(home_of, other);
         let row = self.user(home_of);

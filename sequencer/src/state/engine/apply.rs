@@ -282,7 +282,7 @@ pub(in crate::state) fn append(
     row.last_ordinal.0 += u64::from(accept.kind.is_countable());
     row.last_index = out.index;
     row.last_time = own.time;
-    // A reaction record has the lifetime of the message that it refers to.
+    // A reaction record expires together with the message that it refers to.
     let said = accept.made_body.as_deref().filter(|_| !row.lifetimes().is_empty());
     let lasts_as = said.and_then(|body| changed_by(accept.kind, body)).unwrap_or(row.last_seq);
     let expires = row.expires(accept.kind, lasts_as, own.time);

@@ -69,7 +69,7 @@ impl FrozenGeneration {
         self.at.row.generation
     }
 
-    /// The log index of the `Seal` command that froze these rows.
+    /// The log index of the `Seal` command (a flush to a segment file) at which these rows became read-only.
     pub fn sealed_at(&self) -> LogIndex {
         self.at.row.applied
     }

@@ -61,7 +61,7 @@ pub(crate) struct MemberRangeRequest {
 #[derive(Debug, Default)]
 pub(crate) struct StoredMembersPage {
     pub(crate) users: Vec<UserId>,
-    /// The member list is complete up to this user id. `None` if it reaches the group's last member.
+    /// The member list is complete up to this user id. `None` if the list extends to the group's last member.
     pub(crate) upto: Option<UserId>,
 }
 

@@ -12,7 +12,8 @@ use crate::state::ShardState;
 use crate::{GroupEdited, Outcome, Refusal};
 
 impl GroupSettings {
-    /// Resets the confirmations when record `seq` sets or clears the announcement.
+    /// Clears the members' confirmations of having read the group's announcement, if the record with seq_id `seq` sets
+    /// or removes the announcement.
     pub(in crate::state) fn reset_confirmations_on_announcement(&mut self, what: &GroupEdited, seq: SeqId) {
         if let GroupEdited::Announced(text) = what {
             self.announced = if text.is_empty() { SeqId(0) } else { seq };

@@ -18,7 +18,7 @@ struct EditableGroupState {
     name: String,
     owner: UserId,
     settings: GroupSettings,
-    /// The lifetime of new messages.
+    /// How long new messages in the group are kept before they expire, in milliseconds.
     lifetime_ms: u64,
     /// Members whose role changes.
     roles: Vec<(UserId, Role)>,

@@ -78,7 +78,8 @@ pub struct StateCache {
     /// The underlying database. `None` once the store is closed or discarded.
     database: Option<Database>,
     mark: Mutex<Mark>,
-    /// The corruption found, if any. From then on nothing is read or written.
+    /// A description of the corruption found in the state store, if any. Once it is set, the store is neither read nor
+    /// written.
     damage: OnceLock<String>,
 }
 
@@ -110,7 +111,7 @@ impl StateCache {
     /// The subdirectory of the data directory that holds the state stores of all shards.
     pub const DIRECTORY: &'static str = "store";
 
-    /// The path of a shard's store.
+    /// The path of a shard's state store, the on-disk cache of its state.
     pub fn path(shard: ShardId) -> String {
         format!("{}/{:05}.redb", Self::DIRECTORY, shard.0)
     }

@@ -16,7 +16,7 @@ use crate::common::exit::{Failure, Outcome};
 use crate::common::output::{Globals, Printer, Row, escape_controls};
 use crate::common::progress::Progress;
 
-/// Interval at which a command that waits asks for the progress.
+/// How often a command polls for the progress of the membership change that it is waiting for.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a command that waits tolerates a server that does not answer. A node restarts well within this time.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -24,7 +24,7 @@ const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// upgrade.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Arguments of `skein cluster cancel`, which all changes share.
+/// Arguments of `skein cluster cancel`. The other commands that change the cluster's nodes take them too.
 #[derive(ClapArgs)]
 pub struct NodeArgs {
     /// The node's id, as `skein cluster status` lists it

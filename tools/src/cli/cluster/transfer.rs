@@ -45,7 +45,7 @@ impl Row for LeadershipTransferRow {
     }
 }
 
-/// Requests the transfers and waits for them.
+/// Runs `skein cluster transfer`: requests transfers of shard leadership and waits for them to finish.
 pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, _) = connect(&args.admin, globals).await?;
     let shards: Vec<_> = args.shards.into_iter().map(ShardId).collect();

@@ -213,7 +213,7 @@ impl PrintedRecords {
 pub struct SideConnection<'a> {
     /// The caller's credentials.
     pub identity: &'a Identity,
-    /// The connection, if open.
+    /// The signed-in connection, or `None` if it is not open.
     pub signed: Option<Authenticated>,
     /// Delivery receipts not yet sent.
     pub delivered: HashMap<ConversationId, SeqId>,

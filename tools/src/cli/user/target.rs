@@ -41,7 +41,8 @@ pub struct OptionalTarget {
 }
 
 impl Target {
-    /// Returns the conversation's id, without opening a 1:1.
+    /// Returns the id of the selected conversation. If it is a 1:1 conversation that does not exist yet, it is not
+    /// created.
     pub async fn find(&self, signed: &Authenticated) -> Result<ConversationId, Failure> {
         match (&self.with, &self.group) {
             (Some(name), _) => Ok(direct_conversation_with(signed, name).await?),

@@ -35,7 +35,8 @@ pub fn follows(before: &Save, save: &Save) -> bool {
     let ids = |save: &Save| save.shards.iter().map(|shard| shard.shard).collect::<Vec<_>>();
     let goes_on = || {
         before.shards.iter().zip(&save.shards).all(|(one, next)| {
-            // An entries file must exist if and only if the shard has entries between the two backups.
+            // A backup must have a file of log entries for the shard if and only if the shard's log grew between the
+            // two backups.
             one.upto_index <= next.upto_index && (one.upto_index < next.upto_index) == next.entries.is_some()
         })
     };

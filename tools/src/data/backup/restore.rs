@@ -122,7 +122,7 @@ pub(super) struct RestoredShards {
 
 /// The data directory being created.
 pub(super) struct Destination<'a> {
-    /// The directory as a `Disk`.
+    /// The directory being restored into, accessed through the `Disk` file system interface.
     pub(super) disk: &'a Arc<dyn Disk>,
     pub(super) path: &'a Path,
 }

@@ -63,7 +63,8 @@ pub fn without_erased(mut record: SealedRecord, erased: &Erased) -> SealedRecord
 
 /// Adds the input's state rows to `content` in key order.
 pub fn rows(input: &mut File, verified: &Verified, content: &mut Content<'_>) -> anyhow::Result<()> {
-    // The input is read once per state table, in the key order of the tables.
+    // One pass over the import's input, called for each line. The input is read once per state table, in the key order
+    // of the tables.
     type TablePass = fn(&mut StateRowBuilder<'_, '_>, Line) -> anyhow::Result<()>;
     let passes: [TablePass; 9] = [
         |rows, line| rows.add_conversation_row(line),

@@ -49,7 +49,7 @@ pub struct Keep {
     pub before: u64,
     /// How many of the trimmed (removed) records were messages that count as unread.
     pub ordinal: u64,
-    /// The time of the last record trimmed.
+    /// The timestamp of the newest record that was trimmed (removed from the start of the conversation).
     pub time_ms: u64,
     /// The recalled messages that have not been trimmed, as (seq_id, ordinal, sender). The ordinal is the message's
     /// number among the records that count as unread.

@@ -70,7 +70,7 @@ pub struct End {
     pub conversations: u64,
     /// Number of members across all exported conversations.
     pub members: u64,
-    /// Records, excluding trimmed ones.
+    /// The number of records in the export, excluding those that were trimmed from the start of their conversations.
     pub records: u64,
     /// The BLAKE3 hash of the bytes of all export lines before this one.
     pub blake3: String,

@@ -24,7 +24,7 @@ pub struct BadLine {
 /// Reads an export file. It parses each line and adds the line to a running hash.
 pub struct Lines<R> {
     input: skein_input::Lines<R>,
-    /// The current line as it was exported, with its newline.
+    /// The current line in its canonical form, as an export writes it, including the newline.
     canonical: Vec<u8>,
     hasher: blake3::Hasher,
 }

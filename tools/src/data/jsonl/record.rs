@@ -47,7 +47,7 @@ pub struct Record {
     pub removed: bool,
 }
 
-/// A range of trimmed records.
+/// A range of records that were trimmed, that is, removed from the start of a conversation's history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Trimmed {

@@ -89,7 +89,7 @@ pub struct Joined<I> {
 }
 
 impl<I> Joined<I> {
-    /// Wraps an iterator whose items are in sorted order.
+    /// Wraps the iterator `items`, which must yield its items in sorted order.
     pub fn new(items: I) -> Joined<I> {
         Joined { items, waiting: None, next: None }
     }

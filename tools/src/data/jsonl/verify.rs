@@ -24,7 +24,7 @@ use super::service_key::to_cluster_metadata;
 /// Size limit for account and group names; far longer than any name that the server accepts.
 const NAME_BYTES_MAX: usize = 1024;
 
-/// Summary of a valid input.
+/// A summary of an export file that passed verification.
 #[derive(Debug)]
 pub struct Verified {
     /// The counts and checksum from the input's last line.

@@ -67,8 +67,8 @@ struct JournalRow {
     blocks: u64,
     /// The shards that have entries in this file.
     shards: Vec<ShardEntryRange>,
-    /// Journal files are reused, so this file may still contain stale bytes from earlier uses. This is the number of
-    /// the oldest such use, or 0 if there is none.
+    /// Journal files are reused, and get a new file number each time. This file may still contain stale bytes from
+    /// earlier uses. This is the file number of the oldest such use, or 0 if there is none.
     remains: u32,
 }
 

@@ -58,7 +58,8 @@ impl Row for RebuiltStoreRow {
     }
 }
 
-/// Rebuilds the state stores of all shards. Fails if a previous store held different state than the rebuilt one.
+/// Rebuilds each shard's state store (the on-disk cache of its state). Fails if a store's contents before the rebuild
+/// differ from the rebuilt contents.
 pub fn run(args: Args, printer: &mut Printer) -> Result<(), Failure> {
     let path = &args.data.data_dir;
     // Check first that this is a node's data directory, because taking the node lock would make any directory look like

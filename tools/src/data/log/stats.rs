@@ -52,7 +52,7 @@ struct ConversationStatsRow {
     of: &'static str,
     conversation: String,
     shard: u16,
-    /// Records, trimmed ones included.
+    /// The number of records, including those that were trimmed from the start of a conversation.
     records: u64,
     last_seq: u64,
     segments: u64,

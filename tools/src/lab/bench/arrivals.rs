@@ -28,7 +28,8 @@ impl Arrivals {
         Arrivals { next_ns: begin_ns, step_ns: 0.0, count: 0, begin_ns, end_ns }
     }
 
-    /// If the next frame is due, advances the schedule and returns the frame's due time (in a closed loop, `now_ns`).
+    /// If the next frame is due, advances the schedule and returns the time at which the frame was due. In a closed
+    /// loop (a load paced by responses, not by a fixed rate), returns `now_ns`.
     pub fn take(&mut self, now_ns: u64) -> Option<u64> {
         let due_ns = self.next_due(now_ns)?;
         if due_ns > now_ns {

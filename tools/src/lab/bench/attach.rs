@@ -68,7 +68,7 @@ pub struct Args {
 struct AttachCost {
     /// The latency from connecting until the client has caught up on everything that it missed.
     took_ms: Percentiles,
-    /// Gateway CPU per attach, in microseconds.
+    /// Gateway CPU time per attach (a client connecting and catching up), in microseconds.
     gateway_us: f64,
     /// CPU time that the core node spends per attach (catching up and subscribing one connection), in microseconds.
     core_us: f64,

@@ -51,7 +51,7 @@ impl<S: DeserializeOwned + Send + 'static> Helper<S> {
         self.replies.recv_timeout(timeout).context("the helper process has exited or is not responding")
     }
 
-    /// Returns a pending message, if there is one.
+    /// Returns the next message from the helper process if one has already arrived. Does not wait.
     pub fn try_receive(&self) -> Option<S> {
         self.replies.try_recv().ok()
     }

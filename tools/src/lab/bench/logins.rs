@@ -79,7 +79,7 @@ struct Report {
     busy: u64,
     /// Logins that failed for a reason other than `busy`.
     others: u64,
-    /// Number of periods with logins, which equals the number of periods without logins.
+    /// The number of measurement periods with logins running. The benchmark measures as many periods without logins.
     turns: usize,
     /// The latency of the messages sent alongside the logins, across all measurement periods.
     beside: SideLoadReport,

@@ -50,7 +50,7 @@ pub struct Args {
     peer: Vec<SocketAddr>,
 }
 
-/// Results of the baseline.
+/// The results of the baseline measurement that the replication benchmark is compared with.
 pub struct QuorumBaseline {
     /// Latency from each message's scheduled send time to its echo.
     pub ms: Percentiles,

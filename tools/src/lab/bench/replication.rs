@@ -77,8 +77,8 @@ struct ReplicationReport {
     floor_ms: Percentiles,
     /// The distribution of fsync durations in the baseline run.
     floor_syncs: Vec<SyncBucket>,
-    /// Share of CPU time that the hypervisor stole during the baseline run. A baseline that stalls makes the cluster
-    /// look better.
+    /// Share of CPU time that the hypervisor gave to other guests (steal time) during the baseline run. Stalls in the
+    /// baseline make the cluster look better by comparison.
     floor_stolen: f64,
     /// The cluster's p99 latency from send to receive, divided by that of the baseline run.
     over_floor: f64,

@@ -32,7 +32,7 @@ pub struct SideLoad {
     faults: u64,
 }
 
-/// Results of the 1:1 load.
+/// Results of the 1:1 message load that runs alongside a benchmark's main workload.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct SideLoadReport {
     /// Messages per second.

@@ -65,7 +65,7 @@ struct Report {
     messages: u64,
     /// Number of requests that the device needed to catch up.
     requests: u64,
-    /// Latency from connect to caught up.
+    /// The time from connecting until the device has caught up on missed messages, in milliseconds.
     took_ms: f64,
     /// Server CPU time, if its process is known.
     cpu_ms: Option<f64>,

@@ -30,7 +30,7 @@ impl Zipf {
         Zipf { columns }
     }
 
-    /// Draws a random index.
+    /// Draws a random index from the Zipf distribution.
     pub fn draw(&self, chance: &mut impl Rng) -> usize {
         let random = chance.next_u64();
         let column = (((random >> 32) * self.columns.len() as u64) >> 32) as usize;

@@ -11,7 +11,7 @@ use super::child::get;
 pub struct MetricsPage(BTreeMap<String, f64>);
 
 impl MetricsPage {
-    /// Scrapes a node. Returns an empty page on failure.
+    /// Fetches the metrics page of the node at the HTTP address `http`. Returns an empty page on failure.
     pub fn of(http: SocketAddr) -> MetricsPage {
         MetricsPage::scrape(http).unwrap_or_default()
     }

@@ -33,7 +33,7 @@ fn take_varint(bytes: &mut &[u8]) -> Result<u64, Malformed> {
 /// The value of one field of a protobuf message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Value<'a> {
-    /// A varint or fixed number.
+    /// The value of a protobuf field that is encoded as a varint or a fixed-width number.
     Number(u64),
     /// Bytes, a string, a message, or packed numbers.
     Bytes(&'a [u8]),

@@ -95,7 +95,8 @@ impl DriverError {
 pub trait ProgressObserver {
     /// Called when a phase begins.
     fn phase(&mut self, phase: Phase, driver: &Driver);
-    /// Reports progress: `done` steps of the phase are complete, out of a total given by `of`.
+    /// Reports progress within `phase`. `done` is the number of steps completed, and the parameter `of` is the total
+    /// number of steps.
     fn progress(&mut self, phase: Phase, done: u64, of: u64);
 }
 

@@ -31,7 +31,7 @@ pub struct MemberView {
 /// How a record arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// Pushed by the server in a `deliver` frame.
+    /// The server pushed the message to the client in a `deliver` frame.
     Pushed,
     /// Fetched with a history request, because the member had missed it.
     Read,
@@ -47,7 +47,8 @@ pub enum RecordClass {
     /// A message that the member already has. It was legitimately received again, on another connection or from
     /// history.
     Known,
-    /// The message is later than the next expected one. The messages in between must be read from history.
+    /// The received message comes after the next expected one, so there is a gap. The messages in between must be read
+    /// from history.
     Ahead,
     /// A protocol violation: the message was pushed twice on one connection, or after a later message.
     Repeated,
@@ -74,7 +75,7 @@ impl MemberView {
         self.known = self.known.max(messages);
     }
 
-    /// Whether the member lacks messages from others that are known to be stored.
+    /// Whether the member has not yet received some messages that other users sent and that are known to be stored.
     pub fn is_behind(&self, chat: &Chat) -> bool {
         self.known > self.first_message_from_others(chat, self.next, self.known)
     }

@@ -26,7 +26,7 @@ const RECORDS_PER_HISTORY_PAGE: u32 = 500;
 /// Initial and maximum reconnect delay.
 const RECONNECT_DELAY_RANGE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
 
-/// A request other than a send.
+/// A request that the replay makes for something other than sending a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SideRequest {
     /// Create the group for the conversation with this index.
@@ -95,7 +95,7 @@ pub struct Group {
     pub id: Id,
     /// The seq_id of the group's creation record. Message i has seq_id `base + 1 + i`.
     pub base: u64,
-    /// Request id, which makes the creation idempotent.
+    /// The id of the creation request. A retry with this id does not create a duplicate.
     pub request: Id,
 }
 
@@ -260,7 +260,7 @@ impl Player {
         !(self.queue.is_empty() && self.side_requests.is_empty())
     }
 
-    /// Returns when the pause after a temporary refusal ends.
+    /// Returns the time at which sending may resume, if it was paused because the server temporarily refused a message.
     pub fn held_until(&self) -> Option<Instant> {
         self.not_before
     }
@@ -359,7 +359,7 @@ impl Player {
         self.in_flight.remove(at).map(|flight| flight.messages)
     }
 
-    /// Returns an answered frame's buffer to the pool.
+    /// Returns the message list of a send frame to the buffer pool, once the server has answered that frame.
     pub fn recycle(&mut self, mut messages: Vec<u32>) {
         messages.clear();
         self.spare.push(messages);

@@ -23,7 +23,7 @@ pub enum Action {
     Read(ConversationId),
     /// Change a group's membership.
     Change(ConversationId, MembershipAction),
-    /// Close the connection, regardless of requests in flight.
+    /// Close the client's connection without waiting for its requests in flight.
     Cut,
     /// Simulate a client restart. The client loses all its state except its sync position.
     Die,

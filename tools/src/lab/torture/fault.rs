@@ -14,7 +14,7 @@ pub enum FaultKind {
     KillAll,
     /// kill -9 and restart of a standalone gateway, which has no state.
     KillGateway,
-    /// SIGSTOP, and SIGCONT later.
+    /// Pauses the process with SIGSTOP, and later resumes it with SIGCONT.
     Pause,
     /// Pauses a standalone gateway with SIGSTOP, and later resumes it with SIGCONT.
     PauseGateway,

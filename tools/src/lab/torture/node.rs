@@ -171,7 +171,7 @@ impl Node {
         Ok(())
     }
 
-    /// Attaches strace to inject faults into the node's fsync calls. The strace process exits when the node does.
+    /// Attaches strace to inject faults into the node's fsync calls. The strace process exits when the node exits.
     fn attach_strace(&self, inject: &str) -> anyhow::Result<Child> {
         let pid = self.process()?.pid().to_string();
         let mut command = Command::new("strace");
@@ -282,7 +282,7 @@ impl Node {
         &self.of.data_dir
     }
 
-    /// Kills the node with SIGKILL, and starts it again without waiting for it.
+    /// Kills the node with SIGKILL and starts it again. Does not wait for it to become ready.
     pub fn restart(&mut self) -> anyhow::Result<()> {
         self.kill();
         self.spawn()

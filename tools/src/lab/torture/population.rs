@@ -47,7 +47,7 @@ pub struct Room {
     pub people: Vec<UserId>,
 }
 
-/// All users and conversations.
+/// All users and conversations of a torture test run.
 pub struct Population {
     /// The nodes' client addresses.
     pub listen: Vec<SocketAddr>,

@@ -117,8 +117,8 @@ impl Sender {
     /// Queues a request if its connection has an earlier request on the slow path. Otherwise returns the request to the
     /// caller.
     fn queue_behind_slow_request(&self, request: SendRequest) -> Option<SendRequest> {
-        // This check needs no lock. A connection sends from a single task, so if one of its requests is on the slow
-        // path, this task already sees the incremented `slow_connections`.
+        // This check needs no lock. All of a connection's sends come from a single task, so if one of its earlier
+        // requests is on the slow path, this task already sees the increment of `slow_connections`.
         if self.slow_connections.load(Ordering::Acquire) == 0 {
             return Some(request);
         }
@@ -136,8 +136,8 @@ impl Sender {
 
     fn start_slow_path(self: &Arc<Self>, request: SendRequest) {
         match self.slow.lock().entry(request.origin) {
-            // A connection's request would already have joined its existing queue. So this case arises only for
-            // requests that belong to no connection, and their relative order does not matter.
+            // Only a request that belongs to no connection can get here, because a connection's request would already
+            // have been added to that connection's queue. The relative order of such requests does not matter.
             Entry::Occupied(mut queue) => return queue.get_mut().push_back(request),
             Entry::Vacant(new) => new.insert(VecDeque::new()),
         };

@@ -76,8 +76,8 @@ impl Connection {
         })
     }
 
-    /// Replaces the connection's access token with a newer one of the same sign-in. Returns when the connection now
-    /// expires. An older server answers `unknown_operation`.
+    /// Replaces the connection's access token with a newer one from the same sign-in. Returns the connection's new
+    /// expiry time. An older server answers `unknown_operation`.
     pub async fn renew_token(&self, token: &str) -> Result<TimeMs, Error> {
         let body = proto::RenewToken { token: token.into() };
         let reply: proto::RenewTokenReply = self.call(Operation::RenewToken, &body).await?;

@@ -50,7 +50,8 @@ pub struct Options {
     pub request_timeout: Duration,
     /// Maximum number of requests awaiting a response. Further requests wait.
     pub requests_in_flight_max: usize,
-    /// Maximum number of unconsumed pushes. Beyond this, the connection stops reading.
+    /// Maximum number of server pushes that the application has not consumed yet. Beyond this, the connection stops
+    /// reading from its socket.
     pub pushes_max: usize,
 }
 
@@ -237,7 +238,7 @@ impl<T> Reply<T> {
         }
     }
 
-    /// The request's id, which `accepted` pushes refer to.
+    /// The request's id. The server's `accepted` push frames use it to identify this request.
     pub fn request_id(&self) -> u32 {
         self.id
     }
@@ -387,7 +388,7 @@ async fn handle_frame(shared: &ConnectionState, frame: Frame, pushes: &mpsc::Sen
         return Err(Error::Protocol("the server sent a request frame".into()));
     }
     let waiting = shared.calls.lock().waiting.remove(&frame.header.request_id);
-    // Responses to pings and abandoned requests have no waiter.
+    // No caller is waiting for the response to a ping or to an abandoned request.
     if let Some(waiting) = waiting {
         let _ = waiting.send(response_body_or_error(frame));
     }

@@ -33,7 +33,8 @@ pub enum Push {
         /// The shard that these conversations belong to. The client protocol calls a shard a slot.
         slot: u32,
     },
-    /// The server has sent all records of one shard, up to the sync position `step`.
+    /// The server has sent all of one shard's missed records. The `step` field gives the sync position that the client
+    /// has reached in that shard.
     CaughtUp {
         /// The position in this shard's log that the client's sync cursor has reached.
         step: Step,

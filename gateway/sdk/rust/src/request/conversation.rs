@@ -102,7 +102,7 @@ impl Connection {
     }
 
     /// Removes records that are older than their retention policy allows. `within` limits how long the server works on
-    /// this. With `force`, the limit on how much is removed is ignored.
+    /// this. If `force` is set, the server ignores its limit on how many records it may remove.
     pub async fn sweep(&self, force: bool, within: Duration) -> Result<Vec<SweptShard>, Error> {
         let body = proto::Sweep { force, within_ms: within.as_millis() as u64 };
         try_convert_all(self.call::<proto::SweptShards>(Operation::Sweep, &body).await?.shards)

@@ -1,4 +1,4 @@
-//! Importing into a running cluster.
+//! Requests that import data into a running cluster.
 
 use skein_ids::{ConversationId, SeqId, UserId};
 use skein_model::ImportId;

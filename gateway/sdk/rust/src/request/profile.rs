@@ -25,7 +25,7 @@ pub struct Profile {
     pub bio: String,
     /// Application-defined data.
     pub extra: String,
-    /// The owner, if the account is a bot. Ignored when a profile is set.
+    /// The bot's owner, if the account is a bot. The server ignores this field in a request that sets a profile.
     pub bot_of: Option<UserId>,
 }
 

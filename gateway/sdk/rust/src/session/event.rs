@@ -47,7 +47,8 @@ pub enum Event {
         /// The delay until the next attempt to connect.
         retry_in: Duration,
     },
-    /// The server has refused all messages for some time. The session resends the messages automatically.
+    /// The server has been refusing every message for some time, for the given reason. The session keeps resending the
+    /// messages automatically.
     Stalled(Refusal),
     /// The server is about to stop.
     Draining {

@@ -150,8 +150,8 @@ impl Ticket {
         self.settle().await
     }
 
-    /// Like `settled`, waits for the message's outcome, but borrows the ticket so it can be awaited alongside other
-    /// futures. Do not call it again after it has returned.
+    /// Waits for the message's outcome. Unlike `settled`, it only borrows the ticket, so it can be awaited alongside
+    /// other futures. Do not call it again after it has returned.
     pub async fn settle(&mut self) -> Result<SendOutcome, Error> {
         (&mut self.0).await.map_err(|_| Error::Closed { reason: "the session ended".into() })
     }

@@ -20,7 +20,8 @@ use crate::{Connection, Error, MessageClock};
 
 /// A token is renewed this long before it expires, or after half of its remaining time if that is later.
 const LEAD_TIME_MAX: Duration = Duration::from_secs(60);
-/// The shortest wait before an attempt, which limits retries as the expiry approaches.
+/// The minimum delay before an attempt to renew the access token. It limits the rate of retries as the token's expiry
+/// approaches.
 const RENEWAL_DELAY_MIN: Duration = Duration::from_millis(500);
 
 /// The state for renewing one connection's access token before it expires.
@@ -52,7 +53,8 @@ impl Renewal {
         }
     }
 
-    /// Returns the connection's new expiry, or `None` if the source has no other token.
+    /// Renews the connection's access token. Returns the new expiry time, or `None` if the token source has no other
+    /// token.
     async fn renew_token(&mut self) -> Result<Option<TimeMs>, Error> {
         let mut token = self.tokens.token(false).await?;
         if token == self.token {

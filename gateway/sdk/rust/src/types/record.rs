@@ -143,7 +143,7 @@ pub struct Recalled {
     pub ordinal: Ordinal,
     /// The user who sent the recalled message.
     pub sender: UserId,
-    /// Whether an operator recalled the message. Otherwise the sender of the recall record did.
+    /// Whether an operator recalled the message. If `false`, it was recalled by the user who sent the recall record.
     pub by_operator: bool,
 }
 
@@ -225,7 +225,7 @@ pub struct HistoryPage {
     pub records: Vec<Record>,
     /// The seq_id of the newest record that the reader may see.
     pub head: SeqId,
-    /// The start of the next page, or `None` if this is the last.
+    /// The seq_id at which the next page starts, or `None` if this is the last page.
     pub next_from: Option<SeqId>,
 }
 

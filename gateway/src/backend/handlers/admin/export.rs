@@ -94,7 +94,8 @@ pub(crate) async fn entries(core: &LocalCore, _: Caller, body: Bytes) -> Answer 
     Ok(encode(&proto::LogEntries { entries: entries.into_iter().map(log_entry_to_proto).collect() }))
 }
 
-/// The maximum bytes to return in one response: the requested number, or the largest allowed if that is 0.
+/// Returns the maximum number of bytes to put in one response. That is the number the client asked for, or the largest
+/// allowed number if the client asked for 0.
 fn response_byte_limit(asked: u32) -> usize {
     page_size(asked, CHUNK_BYTES_MAX, CHUNK_BYTES_MAX as u64)
 }

@@ -272,7 +272,8 @@ impl Feed {
         }
     }
 
-    /// Whether the client is lagging. Live entries of all shards are then dropped.
+    /// Whether the client is lagging, that is, reading too slowly to keep up. New log entries from all shards are then
+    /// not queued for it.
     pub fn lags(&self) -> bool {
         self.lagging
     }

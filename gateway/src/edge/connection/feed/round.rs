@@ -92,8 +92,8 @@ impl Feed {
     }
 
     /// Arranges a retry of a subscription that failed or got an outdated response. If `forget_cursor` is set, the sync
-    /// position that the client supplied is discarded. The position of what was sent on this connection is kept,
-    /// because those records are known to be in the log, however far a replica lags.
+    /// position that the client supplied is discarded. The position reached by the records pushed on this connection is
+    /// always kept, because those records are known to be in the log, however far a replica lags.
     pub fn unanswered(&mut self, subscription: PendingSubscription, forget_cursor: bool) {
         if self.waits_for(subscription) {
             let slot = &mut self.slots[subscription.slot];
@@ -173,7 +173,7 @@ impl Feed {
     }
 
     /// Whether the client may already have received this record, or a later record of the same conversation, in a push.
-    /// It is asked for records that are read during catch-up.
+    /// Called for records that are read during catch-up.
     fn may_have_pushed_record(&self, subscription: PendingSubscription, head: &RecordHead) -> bool {
         match self.positions.get(head.conversation) {
             Some(position) => head.seq <= position.pushed,

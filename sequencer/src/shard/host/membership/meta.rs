@@ -29,7 +29,7 @@ pub(super) struct MetaReplica {
 }
 
 impl MetaReplica {
-    /// Hands the leadership to another voter if there is one, and stops the replica.
+    /// Stops this node's replica of the meta shard, after handing leadership to another voter if there is one.
     pub(super) async fn stop(self) {
         let MetaReplica { shard, running } = self;
         let Some(group) = &shard.group else { return };

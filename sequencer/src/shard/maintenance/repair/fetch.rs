@@ -19,7 +19,7 @@ const CHUNK_BYTES: u32 = 512 << 10;
 /// The rate limit of one download, which leaves disk and network capacity for other work.
 const BYTES_PER_SECOND_MAX: u32 = 64 << 20;
 
-/// Downloads segment files to the disk of `journal`.
+/// Downloads segment files from other nodes to the disk that holds this node's journal (the `journal` field).
 #[derive(Clone)]
 pub(super) struct Fetcher {
     pub(super) journal: Journal,

@@ -28,7 +28,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 pub(in crate::shard) struct ReadRetry {
     first_failure: Option<Instant>,
     delay: Duration,
-    /// Whether a repair looked impossible when the previous read attempt failed.
+    /// Whether repairing the unreadable file looked impossible when the previous attempt to read it failed.
     was_hopeless: bool,
 }
 

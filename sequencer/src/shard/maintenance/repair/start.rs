@@ -93,7 +93,8 @@ impl Maintenance {
 
 fn file_to_repair(error: &Error) -> Option<String> {
     match error {
-        // The segments end before the journal begins, so the manifest is missing or outdated.
+        // The log entries in the segment files end before the journal's first entry. Such a gap means that the manifest
+        // is missing or outdated.
         Error::Apart { shard, sealed, purged, .. } if sealed < purged => Some(Manifest::path(*shard)),
         error => corrupt_file(error).map(str::to_owned),
     }
@@ -108,7 +109,7 @@ struct StartupRepair<'a> {
 }
 
 impl StartupRepair<'_> {
-    /// Repairs the file. If other nodes may be able to supply it later, waits for them.
+    /// Repairs the damaged file. If other nodes may be able to supply a copy of it later, waits for them.
     async fn run(&self) -> std::result::Result<(), RepairError> {
         let (mut reported, mut searches) = (None, 1);
         loop {

@@ -79,7 +79,7 @@ pub(in crate::shard::sealing) async fn find_pending_drops(shard: &Shard) -> Resu
     looked.await.map_err(|_| Error::Raft { shard: shard.id(), what: "the node is stopping".to_string() })?
 }
 
-/// Like [`find_pending_drops`], but on the calling thread.
+/// Finds the data that compaction can drop. Unlike [`find_pending_drops`], it blocks the calling thread.
 pub(in crate::shard::sealing) fn find_droppable_data_blocking(core: &ShardCore) -> Result<Vec<SegmentAwaitingRewrite>> {
     let (set, layout) = segments_and_layout(core);
     find_removed_data_still_in_segments(core, &set, &layout)

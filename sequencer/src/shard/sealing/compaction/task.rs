@@ -225,8 +225,8 @@ fn publish(
     let before = core.read().1.sealed().clone();
     let after = before.publish(change(&before)?).inspect_err(|error| {
         if let logstore::Error::Io { operation: "sync", .. } = error {
-            // After a failed fsync, it is unknown whether the old or the new manifest would survive a crash, so stop
-            // the journal.
+            // After a failed fsync, it is unknown whether the old or the new manifest would survive a crash. So put the
+            // journal into the failed state, which stops it.
             journal.fail(error);
         }
     })?;

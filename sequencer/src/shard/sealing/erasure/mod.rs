@@ -120,7 +120,7 @@ fn replica_needing_cleanup(shard: &Arc<Shard>) -> Option<ReplicaWithErasedData> 
     Some(ReplicaWithErasedData { shard: shard.clone(), upto })
 }
 
-/// The pending erasures whose data may still be in this replica's files.
+/// The pending erasures of users' messages for which this replica's files may still contain the erased data.
 pub(super) fn erasures_pending_locally(core: &ShardCore) -> Vec<Erasure> {
     let clean_upto = core.sealing().erasure().clean_upto();
     core.read().0.erasures().list().iter().filter(|erasure| erasure.upto > clean_upto).copied().collect()

@@ -44,7 +44,7 @@ impl ErasureProgress {
         self.0.lock().clean_upto
     }
 
-    /// The name of the current cleanup step, for operators.
+    /// The name of the step that the cleanup of erased data has reached, for display to operators.
     pub(crate) fn stage(&self) -> &'static str {
         self.0.lock().stage
     }
@@ -67,8 +67,9 @@ impl ErasureProgress {
         self.0.lock().installs
     }
 
-    /// Records that erased data up to log index `upto` has been removed from the segment files. Does nothing if the
-    /// segments were replaced meanwhile, that is, if `installs` is no longer the current install count.
+    /// Records that erased data up to log index `upto` has been removed from the segment files. `installs` is the
+    /// number of times that the segments had been replaced when the cleanup began. If they have been replaced again
+    /// since, this does nothing.
     pub(super) fn record_segments_cleaned_upto(&self, upto: LogIndex, installs: u64) {
         let mut known = self.0.lock();
         if known.installs == installs {

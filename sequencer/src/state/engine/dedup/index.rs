@@ -208,7 +208,7 @@ fn cache_lines_in_table(number: usize, doublings: u32) -> usize {
 impl CacheLine {
     const EMPTY: CacheLine = CacheLine { tags: [0; ENTRIES_PER_CACHE_LINE], positions: [0; ENTRIES_PER_CACHE_LINE] };
 
-    /// A bit mask of the entries with this tag. The lowest bit is the first entry.
+    /// Returns a bit mask of the index entries whose tag equals `tag`. The lowest bit stands for the first entry.
     fn entry_mask_for_tag(&self, tag: u32) -> u32 {
         let places = self.tags.iter().enumerate();
         places.fold(0, |found, (place, each)| found | u32::from(*each == tag) << place)

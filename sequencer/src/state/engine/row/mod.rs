@@ -32,7 +32,7 @@ pub enum Row {
     Outbox(OutboxHead),
     /// The value of `Key::OutboxPage`.
     OutboxPage(Vec<Effect>),
-    /// The value of `Key::Inbox`.
+    /// This shard's progress in applying another shard's cross-shard messages. Stored under `Key::Inbox`.
     Inbox(InboxRow),
     /// The value of `Key::Shard`.
     Shard(Box<ShardRow>),

@@ -15,7 +15,8 @@ const CLOCK_OFFSET_MS_MAX: u64 = 500;
 /// clock.
 const FILE_TIME_TOLERANCE: Duration = Duration::from_secs(60);
 
-/// Compares this machine's clock with the node's last start, and with the clocks of the other nodes.
+/// Checks this machine's clock against the time at which the node last started, and against the clocks of the other
+/// nodes.
 pub(super) fn check_clock(node: &LocalNode) -> Finding {
     let lock_file = node.config.data_dir.join("skein.lock");
     let last_written = lock_file.metadata().and_then(|file| file.modified()).ok().filter(|_| node.directory.is_some());

@@ -21,7 +21,7 @@ const HISTORY_ENTRIES_MAX: usize = 200;
 #[derive(Debug, Default)]
 pub struct Editor {
     text: String,
-    /// A byte offset into `text`.
+    /// The cursor's position, as a byte offset into `text`.
     cursor: usize,
     /// The text that was cut last, for Ctrl-Y.
     cut: String,

@@ -22,7 +22,7 @@ pub enum ConnectionState {
     /// The member is connecting or catching up. The value is the time, in nanoseconds, at which it was scheduled to
     /// connect.
     Coming(u64),
-    /// Connected and caught up.
+    /// The simulated member is connected and has caught up on missed records.
     Here,
 }
 
@@ -56,7 +56,8 @@ impl Member {
         Ok(self.link.insert(link))
     }
 
-    /// Advances the client's sync position in the shard `slot` to `value`.
+    /// Advances the client's sync position for one shard to `value`. `slot` is the number that identifies the shard in
+    /// the client's cursor.
     pub fn advance_cursor(&mut self, (slot, value): (u32, u64)) {
         match self.steps.iter_mut().find(|(known, _)| *known == slot) {
             Some(step) => step.1 = value,

@@ -92,7 +92,8 @@ impl Args {
         // Add one, because the group's owner is also a member.
         let mut settings = vec![format!("limits.group_members={}", self.connected_member_count().max(10_000) + 1)];
         if self.stalled.is_some() {
-            // Stalled and silent connections must stay open until the end.
+            // Raise the server's timeouts to a day, because the stalled and idle connections must stay open until the
+            // benchmark ends.
             settings.extend(["stalled", "idle"].map(|who| format!("limits.{who}_seconds=86400")));
         }
         settings

@@ -57,7 +57,8 @@ pub struct Report {
     pub log_bytes_of_two: u64,
     /// Baseline latency to the last member, from a plain loop that writes the same bytes to the same number of sockets.
     pub floor_last_member_ms: Percentiles,
-    /// The p50 latency until the last member receives a message, as a multiple of the same latency in the baseline.
+    /// The median latency until the last member receives a message, divided by the corresponding median of the baseline
+    /// run.
     pub over_floor: f64,
     /// Time that each member took from connecting until they were caught up.
     pub attach_ms: Percentiles,

@@ -108,7 +108,7 @@ impl Texts {
         &self.0[n as usize % self.0.len()]
     }
 
-    /// Returns the length of the longest text.
+    /// Returns the length in bytes of the longest message text that the benchmark sends.
     pub fn bytes_max(&self) -> usize {
         self.0.iter().map(|text| text.len()).max().unwrap_or(0)
     }

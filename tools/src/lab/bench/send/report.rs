@@ -53,7 +53,7 @@ pub struct Report {
     /// Latency from a message's scheduled send time (in a closed loop, its actual send time) until the receiver process
     /// got it.
     pub send_to_receive_ms: Percentiles,
-    /// CPU microseconds per message.
+    /// CPU time used per message, in microseconds.
     pub cpu: CpuReport,
     /// Journal activity during the measured time, if the server's metrics are available.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -116,7 +116,7 @@ pub struct JournalReport {
     /// Average time to write and sync a block.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sync_us: Option<f64>,
-    /// Histogram of sync durations. Occasional long ones come from the disk, and explain tail latency.
+    /// Histogram of how long disk syncs took. Occasional long syncs are caused by the disk, and explain tail latency.
     pub syncs: Vec<SyncBucket>,
 }
 

@@ -45,7 +45,7 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(20);
 /// Maximum bytes buffered for the socket. Further frames are postponed until the buffer drains.
 const OUTBOX_BYTES_MAX: usize = 512 << 10;
 
-/// Parameters of the load.
+/// Parameters of the message load that the send benchmark generates.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
     /// Messages per frame.
@@ -71,7 +71,7 @@ pub struct Counts {
     pub refused: u64,
     /// Reason for the first refusal.
     pub first_refusal: Option<String>,
-    /// Messages that got no response.
+    /// The number of sent messages that got no response.
     pub unanswered: u64,
     /// Number of acks whose seq_id equals the highest one already acknowledged in their conversation.
     pub order_violations: u64,

@@ -1,4 +1,4 @@
-//! Setup before the measurement: accounts, tokens and conversations.
+//! Creates the accounts, tokens and conversations that the send benchmark needs before it starts measuring.
 
 use std::time::Duration;
 

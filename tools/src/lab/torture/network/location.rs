@@ -41,7 +41,7 @@ impl Location {
     /// peer address.
     pub fn unused_address_after(&self, used: SocketAddr) -> std::io::Result<SocketAddr> {
         match self.namespace {
-            // Add 2 to skip the port after the first peer port, which is used for gateway connections.
+            // Add 2 to the peer port in use. The port directly after it is taken by gateway connections.
             Some(_) => Ok(SocketAddr::new(used.ip(), used.port() + 2)),
             None => free_port(None),
         }

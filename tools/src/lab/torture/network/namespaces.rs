@@ -60,7 +60,8 @@ fn ip(node: u16) -> Ipv4Addr {
 }
 
 impl Namespaces {
-    /// Creates `nodes` fully connected namespaces, for nodes and then gateways.
+    /// Creates network namespaces that can all reach each other. `nodes` is their total number: the first are for
+    /// nodes, and the rest for gateways.
     pub fn create(nodes: u16) -> anyhow::Result<Namespaces> {
         let bridge = Namespace::create(BRIDGE_NAMESPACE_NUMBER)?;
         bridge.ip("link add bridge type bridge\nlink set bridge up\n")?;

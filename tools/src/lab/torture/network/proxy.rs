@@ -29,7 +29,7 @@ pub struct LinkProxy {
 }
 
 impl LinkProxy {
-    /// Creates a proxy without links.
+    /// Creates a proxy that does not yet forward any network links between nodes.
     pub fn new() -> std::io::Result<LinkProxy> {
         let cuts = Arc::new(watch::Sender::new(BTreeSet::new()));
         Ok(LinkProxy { forwarding: ForwardingRuntime::new()?, cuts, changing: Mutex::default() })

@@ -43,7 +43,7 @@ pub struct Batch {
     pub id: u64,
     /// The send epoch: a number that the client raises to resume sending after a temporary refusal.
     pub epoch: u32,
-    /// The messages, in order.
+    /// The messages of this batch, in the order in which they were submitted.
     pub messages: Vec<Outgoing>,
 }
 

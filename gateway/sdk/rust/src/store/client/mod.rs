@@ -233,7 +233,7 @@ impl Shared {
             if let Some(link) = current {
                 return link;
             }
-            // This cannot fail, because `self` holds the sender.
+            // Waiting for a change cannot fail, because `self` keeps the channel's sender alive.
             let _ = changes.changed().await;
         }
     }

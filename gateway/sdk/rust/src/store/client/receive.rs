@@ -48,7 +48,8 @@ impl Worker {
         }
     }
 
-    /// Makes the first connection, retrying as the session does for later ones.
+    /// Starts the session by making its first connection. Failed attempts are retried in the same way as the session's
+    /// later reconnects.
     async fn start_session(
         &self,
         server: &str,

@@ -34,8 +34,8 @@ impl Worker {
         }
     }
 
-    /// Sends the pending refresh requests, and returns how long to pause afterwards. Errors from the local store are
-    /// returned; other errors are not.
+    /// Sends the pending requests that refresh locally stored data from the server, and returns how long to pause
+    /// afterwards. Only errors from the local store are returned to the caller.
     async fn run_round(&self, connection: &Connection) -> Result<Duration, StoreError> {
         let results = [
             self.refresh_conversations(connection).await,

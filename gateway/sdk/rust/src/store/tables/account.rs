@@ -67,8 +67,8 @@ impl Tables<'_> {
         )
     }
 
-    /// Switches to the server's data timeline with the id `history`, and clears the session cursor. Returns false, and
-    /// changes nothing, if the cursor already belongs to that timeline.
+    /// Stores `history`, the id of the server's data timeline (which changes after a restore), and clears the session
+    /// cursor. Returns false, and changes nothing, if the cursor already belongs to that timeline.
     pub(super) fn reset_cursor_if_history_id_changed(&self, history: &[u8]) -> Result<bool, StoreError> {
         let is_new = self.database.execute("UPDATE account SET history = ?1 WHERE history != ?1", (history,))? > 0;
         if is_new {

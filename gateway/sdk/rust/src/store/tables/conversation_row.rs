@@ -15,7 +15,8 @@ pub(super) struct ConversationRow {
     /// The conversation's state as of its newest known record (`state.head`). The exceptions are the counts `unread`
     /// and `mentions`, which cover only the records up to `counted_to`.
     pub state: Conversation,
-    /// The seq_id at which the stored history begins. Meaningless while `highest` is 0.
+    /// The seq_id at which the conversation's locally stored history begins. Meaningless while the `highest` field is
+    /// 0.
     pub oldest: SeqId,
     /// The seq_id of the last record that was applied.
     pub highest: SeqId,
@@ -34,7 +35,7 @@ pub(super) struct ConversationRow {
 }
 
 impl ConversationRow {
-    /// The row of a conversation of which only the id is known.
+    /// Creates the row for a conversation when nothing but its id is known yet.
     pub fn new(conversation: ConversationId, user: UserId) -> ConversationRow {
         let peer = match conversation.name() {
             Some(ConversationName::Direct(low, high)) if low == user => high,

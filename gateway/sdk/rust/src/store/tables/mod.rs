@@ -86,7 +86,7 @@ impl Store {
         self.run_transaction(TransactionBehavior::Deferred, queries)
     }
 
-    /// Makes all of the changes or, if one fails, none.
+    /// Runs `changes` in one transaction, so that either all of its changes are stored or, if one fails, none.
     fn write<T>(&self, changes: impl FnOnce(&mut Tables<'_>) -> Result<T, StoreError>) -> Result<T, StoreError> {
         self.run_transaction(TransactionBehavior::Immediate, changes)
     }

@@ -70,12 +70,12 @@ pub struct Entry {
     pub preview: String,
 }
 
-/// What the keys and the editor are used for.
+/// The chat screen's input mode, which determines what key presses and the text editor do.
 #[derive(Debug, PartialEq)]
 pub enum Mode {
     /// The user is typing a message or a command.
     Compose,
-    /// Choosing a message to act on.
+    /// The mode in which the user chooses a message to act on.
     Select,
     /// Writing a reply to the quoted message.
     Reply(Quote),
@@ -146,7 +146,7 @@ impl App {
         Ok(())
     }
 
-    /// Makes the next frame read the store again.
+    /// Notes that the local store has changed, so that the next screen redraw reads it again.
     pub fn note_store_change(&mut self) {
         self.is_outdated = true;
     }
@@ -215,7 +215,8 @@ impl App {
         }
     }
 
-    /// Ends the current mode and the selection. Returns the mode that has ended.
+    /// Leaves the current mode, clears the selection and returns to composing a message. Returns the mode that was
+    /// left.
     pub fn return_to_composing(&mut self) -> Mode {
         if matches!(self.mode, Mode::Edit(_) | Mode::React(_)) {
             let draft = self.open_id().and_then(|conversation| self.drafts.remove(&conversation));

@@ -171,7 +171,7 @@ impl App {
         Some(Action::Request(request))
     }
 
-    /// Shows why the user's input has no effect.
+    /// Shows `reason` on the screen, to tell the user why their input had no effect.
     fn reject(&mut self, reason: &str) -> Option<Action> {
         self.show_error(reason);
         None

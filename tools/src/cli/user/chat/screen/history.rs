@@ -49,7 +49,7 @@ pub struct Row {
     pub line: Line<'static>,
 }
 
-/// The stored records around a position.
+/// The locally stored records just before and after a position in the conversation's history.
 struct Window {
     records: Vec<Record>,
     includes_oldest: bool,

@@ -30,7 +30,7 @@ pub enum Action {
     Send(Box<Outgoing>),
     /// Queue the conversation's messages that the server refused, so that they are sent again.
     Retry(ConversationId),
-    /// Delete the conversation's refused messages.
+    /// Delete the conversation's queued messages that the server refused to accept.
     Discard(ConversationId),
     Request(Request),
 }
@@ -39,7 +39,7 @@ pub enum Action {
 pub type Handled = Result<Option<Action>, StoreError>;
 
 impl App {
-    /// Applies an event of the terminal.
+    /// Handles an input event from the terminal.
     pub fn handle_event(&mut self, event: &Event) -> Handled {
         self.refresh()?;
         if matches!(event, Event::Key(_) | Event::Paste(_)) {

@@ -68,7 +68,7 @@ impl Describer {
         Ok(if is_opaque { truncate(&description, DESCRIPTION_CELLS_MAX) } else { description })
     }
 
-    /// Returns a record as the conversation list of `user` shows it.
+    /// Returns the summary of a record that is shown in `user`'s conversation list.
     pub fn summarize(&mut self, record: &Record, user: UserId) -> Result<String, StoreError> {
         let mut content = self.content(record)?;
         content.truncate(content.floor_char_boundary(SUMMARY_BYTES_MAX));
@@ -88,7 +88,7 @@ pub struct RowWriter<'a> {
     user: UserId,
     width: usize,
     rows: Vec<(SeqId, Line<'static>)>,
-    /// The record whose rows are being written.
+    /// The seq_id of the record whose screen rows are being rendered.
     seq: SeqId,
     is_selected: bool,
     /// The time of the previous record.
@@ -154,7 +154,7 @@ impl<'a> RowWriter<'a> {
         Ok(())
     }
 
-    /// Writes a message from the send queue.
+    /// Renders the screen rows of a message that is still in the send queue.
     pub fn write_queued(&mut self, queued: &QueuedMessage) -> Result<(), StoreError> {
         self.write_heading(self.user, queued.queued_at)?;
         self.write_quote(queued.message.conversation, &queued.message.extras)?;

@@ -19,7 +19,7 @@ pub enum Overlay {
     Page(TextPage),
 }
 
-/// A query, and the choices that match it.
+/// A chooser on the chat screen: the search text that the user has typed, and the choices that match it.
 pub struct Picker {
     pub kind: PickerKind,
     pub query: Editor,

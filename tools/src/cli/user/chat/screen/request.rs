@@ -21,7 +21,7 @@ const HISTORY_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Maximum number of members that `/members` lists.
 const LISTED_MEMBERS_MAX: u32 = 200;
 
-/// A request that needs a connection.
+/// A request from the chat screen that can be made only while connected to the server.
 #[derive(Debug, PartialEq)]
 pub enum Request {
     /// Open the 1:1 with the user of this name.

@@ -33,7 +33,7 @@ const COLUMNS_MIN: u16 = 20;
 const ROWS_MIN: u16 = 8;
 /// The minimum terminal width, in columns, at which the conversation list is shown.
 const LIST_COLUMNS_MIN: u16 = 64;
-/// Maximum height of a notice.
+/// Maximum height of a notice on the chat screen, in terminal rows.
 const NOTICE_ROWS_MAX: usize = 3;
 
 /// Draws the whole screen.
