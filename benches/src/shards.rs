@@ -24,7 +24,7 @@ const MESSAGES_PER_PROPOSAL: u64 = 64;
 const BATCHES_IN_FLIGHT_MAX: usize = 256;
 /// The id of a nonexistent shard, used as the sender of the cross-shard messages (effects) that create conversations.
 const FAKE_SOURCE_SHARD: ShardId = ShardId(u16::MAX - 1);
-/// Conversations opened with one command.
+/// The number of conversations that one command opens.
 const CONVERSATIONS_PER_COMMAND: u64 = 250;
 /// Maximum time to wait for segment compactions to finish.
 const MERGE_TIMEOUT: Duration = Duration::from_secs(600);

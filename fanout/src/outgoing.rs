@@ -18,7 +18,7 @@ pub struct Outgoing {
     /// A counter that identifies the current run of sends. The client raises it to resume sending after a temporary
     /// refusal.
     pub epoch: u32,
-    /// The message's number in the send order, starting at 1. Each combination of connection, `epoch` and conversation
-    /// is numbered separately.
+    /// The message's number in the send order, starting at 1. Numbering is separate for each combination of connection,
+    /// conversation and `epoch` (one run of the client's ordered sends).
     pub n: u64,
 }

@@ -37,7 +37,7 @@ pub fn plant(plant: Plant) {
     INJECTED_BUG.store(plant as u8, Ordering::SeqCst);
 }
 
-/// Whether this bug is injected.
+/// Whether the deliberate test bug `plant` is enabled.
 pub fn is_planted(plant: Plant) -> bool {
     INJECTED_BUG.load(Ordering::Relaxed) == plant as u8
 }

@@ -74,7 +74,7 @@ pub struct ItemScan {
 type HeapKey = Reverse<((Bucket, ConversationId), usize)>;
 
 impl ItemScan {
-    /// A scan over segments, given oldest first.
+    /// Creates a scan that merges the items of several segments. `segments` must be ordered oldest first.
     fn new(segments: impl Iterator<Item = Items>) -> Result<ItemScan> {
         let sources: Vec<_> = segments.map(Iterator::peekable).collect();
         let mut scan = ItemScan { sources, turns: BinaryHeap::new(), at: None };

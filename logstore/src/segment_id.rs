@@ -59,7 +59,7 @@ pub enum Section {
     Header,
     /// Blocks of records.
     Records,
-    /// Blocks of state rows.
+    /// The segment section that holds the blocks of changed state rows.
     Delta,
     /// The index of the record blocks.
     BlockIndex,

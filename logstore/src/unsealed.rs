@@ -74,8 +74,8 @@ impl UnreadCountEffect {
     }
 }
 
-/// A 3-byte hash that distinguishes most users. If a reader's hash equals the sender's hash, the log entry must be read
-/// to tell the two users apart.
+/// A 3-byte hash of a user id, which differs for most pairs of users. If a reader's hash equals that of a record's
+/// sender, the log entry must be read to find out whether they are the same user.
 fn short_user_hash(user: UserId) -> [u8; 3] {
     let [.., a, b, c] = user.0.wrapping_mul(0x9E37_79B9_7F4A_7C15).to_le_bytes();
     [a, b, c]

@@ -27,6 +27,7 @@ pub struct PipelineSlot {
     /// A number chosen by the client to identify a run of sends. When the client raises it, the send number `n`
     /// restarts at 1.
     pub epoch: u32,
-    /// The send's position among the sends with the same epoch and conversation, starting at 1.
+    /// The message's position, starting at 1, among the messages sent to the same conversation in the same epoch (one
+    /// run of a client's ordered sends).
     pub n: u64,
 }

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, Read};
 pub(crate) struct SizeLimitedReader<R> {
     input: R,
     bytes_left: u64,
-    /// The size limit that the error message reports.
+    /// The size limit to state in the error message when the input is too large.
     bytes_max: u64,
 }
 

@@ -5,7 +5,8 @@
 
 /// The unit prefixes, in ascending order.
 const UNIT_PREFIXES: &str = "kmgt";
-/// Maximum number of decimal places that are read. Further digits cannot change the number of bytes.
+/// Maximum number of decimal places that are parsed in a size. Further digits are too small to change the resulting
+/// number of bytes.
 const DECIMALS_MAX: usize = 18;
 
 /// Parses a number of bytes. Units are case-insensitive, and a fraction of a byte is dropped.

@@ -63,7 +63,7 @@ impl<'a> Text<'a> {
         self.is_converted
     }
 
-    /// Whether a UTF-8 byte order mark was dropped.
+    /// Whether the input began with a UTF-8 byte order mark, which was removed.
     pub fn has_utf8_bom(&self) -> bool {
         self.has_utf8_bom
     }

@@ -55,7 +55,7 @@ impl Settings {
         Settings { path: format!("push.providers.{provider}") }
     }
 
-    /// The settings of a nested table.
+    /// Returns the settings in the nested configuration table called `name`.
     pub fn table(&self, name: &str) -> Settings {
         Settings { path: format!("{}.{name}", self.path) }
     }

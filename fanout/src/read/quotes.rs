@@ -18,7 +18,8 @@ use crate::extras::{Quote, join, split};
 /// The field number of [`Extras::reply_to`](crate::Extras::reply_to).
 const REPLY_TO_FIELD_NUMBER: u32 = 4;
 
-/// A message's extras, reduced to the quote field. Decoding this type allocates nothing for the other fields.
+/// A message's optional metadata (its `Extras`, such as mentions and a quote), reduced to the quote field. Decoding
+/// this type allocates nothing for the other fields.
 #[derive(Clone, PartialEq, Eq, Message)]
 struct QuoteOnlyExtras {
     #[prost(message, optional, tag = "4")]

@@ -22,8 +22,8 @@ use crate::read::expiry::exclude_expired;
 use crate::read::pages::{ReadBudget, RecordSource, read_oldest_first};
 use crate::read::visibility::{Span, VisibleRecords};
 
-/// Maximum number of records that are read individually to count unread messages. Decoding this many takes about 100
-/// µs. No record is read if all are known to be other users' messages without mentions.
+/// Maximum number of records that are read one by one to count unread messages. Decoding this many takes about 100 µs.
+/// No records need to be read if all of them are already known to be messages from other users, without mentions.
 const READ_RECORDS_MAX: u64 = 1000;
 /// The unread count is exact only for up to this many records. The first request has to read the records to fill the
 /// shard's cache of counts, which takes tens of milliseconds at this limit. No client displays a count that high.

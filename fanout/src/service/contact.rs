@@ -53,7 +53,7 @@ pub struct ContactPage {
 
 /// A page of contacts ends soon after this many bytes. 5,000 friends with short remarks fit in one page.
 pub(super) const PAGE_CONTACTS_BYTES: usize = 512 << 10;
-/// A generous estimate of a contact's size in a page, excluding its text fields.
+/// An upper estimate of the bytes that one contact takes in a page of the contact list, excluding its text fields.
 const CONTACT_OVERHEAD_BYTES: usize = 40;
 /// The number of 1:1 conversations whose write permissions are refreshed by one command. This yields about 16 KiB of
 /// cross-shard messages.

@@ -38,8 +38,8 @@ const BACKLOG_BYTES_MAX: usize = 4 << 20;
 /// The number of rows and records read between yields, about 0.1 ms of work. Reads from memory would not yield
 /// otherwise.
 const READS_PER_YIELD: usize = 64;
-/// The number of conversations prefetched between yields before a subscription's snapshot is taken, about 0.1 ms of
-/// work.
+/// The number of conversations to prefetch between two yields to the async runtime, before a subscription takes its
+/// snapshot of the shard. Prefetching this many takes about 0.1 ms.
 const PREFETCHES_PER_YIELD: usize = 32;
 
 /// A snapshot of a shard's state, taken when a connection's subscription to that shard took effect.
@@ -66,8 +66,8 @@ pub(super) struct SubscriptionSnapshot {
 }
 
 impl SubscriptionSnapshot {
-    /// Adds the connection to the shard's subscribers and captures what changed after its cursor. Returns `None` and
-    /// does nothing if some of the required state is not in memory.
+    /// Adds the connection to the shard's subscribers, and captures the changes that it has missed since its sync
+    /// cursor. If some of the required state is not in memory, does nothing and returns `None`.
     pub fn set(
         shard: ShardId,
         state: &StateView<'_>,

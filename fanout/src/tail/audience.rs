@@ -248,7 +248,7 @@ impl ShardSubscribers {
         later.flat_map(|subscriber| &subscriber.listeners).copied().for_each(hear);
     }
 
-    /// Calls `hear` for every connection of a user.
+    /// Calls the callback `hear` once for each of the user's subscribed connections.
     pub fn for_each_user_connection(&self, user: UserId, hear: &mut impl FnMut(Listener)) {
         if let Some(announced) = self.users.get(user) {
             announced.listeners.iter().copied().for_each(hear);

@@ -19,8 +19,8 @@ use crate::read::blocks::Blocks;
 /// The deliveries of one log entry: one for each gateway that has a recipient.
 pub type Deliveries = SmallVec<[(GatewayId, Delivery); 1]>;
 
-/// Delivery and read receipts to send to one gateway. Each receipt comes with the range of `connections` that receives
-/// it.
+/// Delivery and read receipts to send to one gateway. Each receipt is paired with a range of indexes into
+/// `connections`, which selects the connections that receive it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReceiptsOut {
     /// Each receipt, with the range of `connections` that receives it.
@@ -58,8 +58,9 @@ impl Hub {
         &self.audience
     }
 
-    /// Subscribes a connection. `groups` lists the user's current groups, each with the seq_id at which the membership
-    /// began. `groups` must be read at the log index that the subscription's response will report.
+    /// Subscribes a connection to the shard. `groups` lists the user's current groups, each with the seq_id at which
+    /// the user joined. The caller must read that list from the shard's state at the log index that the subscription's
+    /// response will report.
     pub fn announce(
         &mut self,
         listener: Listener,
@@ -150,9 +151,9 @@ impl Hub {
         out.deliveries
     }
 
-    /// Undoes the joins and leaves in `batch`, restoring the subscriber lists to their state before it. Later log
-    /// entries must have been undone already. A member who left in `batch` is restored with a join seq_id of 0, because
-    /// the real value is unknown.
+    /// Undoes the group joins and leaves in the log entry `batch`, restoring the subscriber lists to their state before
+    /// that entry. Later log entries must have been undone already. A member who left in `batch` is restored with 0 as
+    /// the seq_id at which they joined, because the real value is unknown.
     pub fn take_back(&mut self, batch: &TailBatch) {
         for record in batch.applied.records.iter().rev() {
             let (group, change) = (record.head.conversation, decode_membership_body(record).unwrap_or_default());
@@ -215,8 +216,8 @@ impl Hub {
         listeners
     }
 
-    /// Dispatches a group message separately to the members who have blocked its sender and to everyone else. For the
-    /// first set, the message's mentions are ignored.
+    /// Dispatches a group message to two sets of recipients separately: the members who have blocked its sender, and
+    /// everyone else. The message's mentions are ignored for the members who have blocked the sender.
     fn dispatch_without_blocked_mentions(
         &self,
         position: usize,
@@ -272,8 +273,8 @@ fn for_each_receipt_recipient(
     mut tell: impl FnMut(Listener),
 ) {
     match others.filter(|_| cursor.kept.is_none()) {
-        // Members who joined after the record that the receipt refers to get the receipt too, since it holds only a
-        // seq_id and reveals no content.
+        // The receipt also goes to members who joined after the record that it refers to. That is safe, because a
+        // receipt holds only a seq_id and reveals no content.
         Some(blocks) if is_group(cursor.conversation) => {
             let members = audience.subscribers(cursor.conversation).iter().filter(|member| !blocks.has(member.user));
             members.flat_map(|member| &member.listeners).copied().for_each(tell);
@@ -296,8 +297,8 @@ impl DeliveryBuilder<'_> {
         self.add_target_recipient(&Target { record: position, to: 0..0, is_veiled, ignores_mentions: false }, listener);
     }
 
-    /// Adds a connection as a recipient of the record that `target` describes. Extends the delivery's last `Target` if
-    /// it has the same record and flags, and otherwise starts a new one.
+    /// Adds a connection as a recipient of the record that `target` describes. If the last `Target` in the delivery has
+    /// the same record and flags, the connection is added to it. Otherwise a new `Target` is started.
     fn add_target_recipient(&mut self, target: &Target, listener: Listener) {
         let delivery = self.delivery_for_gateway(listener.gateway);
         let end = delivery.connections.len() as u32;

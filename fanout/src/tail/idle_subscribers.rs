@@ -80,8 +80,9 @@ impl IdleSubscribers {
     pub fn subscribe_parked(&self, shard: ShardId, users: &[UserId], hub: &Mutex<Hub>) {
         for &user in users {
             self.filters.set(user, shard);
-            // Lock the hub separately for each user. One log entry can add thousands of users, and a subscription that
-            // waits for this lock blocks the shard's state machine.
+            // Take the lock on the shard's subscribers (`hub`) separately for each user, so that it is never held for
+            // long. One log entry can add thousands of users, and a subscription that waits for this lock blocks the
+            // shard's state machine.
             let mut hub = hub.lock();
             let waiting = self.stripe(user).lock();
             for (listener, _) in waiting.get(user).into_iter().flatten().filter(|(_, lanes)| lanes.has(shard)) {
@@ -102,7 +103,7 @@ impl IdleSubscribers {
         }
     }
 
-    /// Removes all of a gateway's connections from the idle subscribers.
+    /// Removes all of a gateway's connections from the set of idle subscribers.
     pub async fn forget(&self, gateway: GatewayId) {
         for stripe in &self.waiting {
             stripe.lock().retain(|connections| {

@@ -20,8 +20,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use hashbrown::DefaultHashBuilder;
 use logstore::id::{ShardId, UserId};
 
-/// The size of the Bloom filter table: 2 to this power 64-bit words, or 8 MiB. A shard's filter with 100,000 users has
-/// a false positive rate of 1.5%. The table is smaller in tests, which create thousands of tables.
+/// The base-2 logarithm of the Bloom filter table's size in 64-bit words. The table takes 8 MiB. A shard's filter with
+/// 100,000 users has a false positive rate of 1.5%. The table is smaller in tests, which create thousands of tables.
 const FILTER_WORDS_LOG2: u32 = if cfg!(test) { 10 } else { 20 };
 
 /// A set of shards as a 64-bit mask. With more than 64 shards, several shards share a bit, and the set contains either

@@ -142,8 +142,8 @@ pub struct Target {
     pub ignores_mentions: bool,
 }
 
-/// A gateway's receiver for deliveries, which arrive in order per shard. Calls must not block. A slow gateway has to
-/// buffer or reset itself.
+/// The interface through which a gateway receives live deliveries. Each shard's deliveries arrive in order. The methods
+/// must not block, so a gateway that cannot keep up has to buffer deliveries or reset itself.
 pub trait TailSink: Send + Sync + 'static {
     /// Receives the deliveries of the next log entry. Entries with no recipient at this gateway are skipped.
     fn deliver(&self, delivery: Delivery);
@@ -215,7 +215,8 @@ const CATCH_UP_WAIT: Duration = Duration::from_millis(200);
 /// The maximum number of gateways waiting in the queue to move their subscriptions here from another replica. Further
 /// gateways wait until the queue has room.
 const RESUMING_GATEWAYS_MAX: usize = 4;
-/// When a gateway is unregistered, the number of its users that are removed between yields, about 0.1 ms of work.
+/// The number of users to remove between two yields to the async runtime while a gateway is being unregistered.
+/// Removing this many takes about 0.1 ms.
 const USERS_REMOVED_PER_YIELD: usize = 128;
 /// The capacity of the queue of receipts to forward to other nodes. Receipts that do not fit reach those nodes through
 /// the log instead.
@@ -279,8 +280,8 @@ impl Tails {
         self.sinks.remove(gateway);
         remove_users_in_batches(self.presences.users_at(gateway), |some| self.presences.forget(gateway, some, gone))
             .await;
-        // Remove the gateway's parked (idle) connections first, because until then they can still be added to a shard's
-        // subscribers.
+        // Remove the gateway's idle connections first. As long as they are listed as idle, they can still be added to a
+        // shard's subscribers.
         self.idle.forget(gateway).await;
         for tail in &self.tails {
             let users = tail.hub.lock().users_at(gateway);

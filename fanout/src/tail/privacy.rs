@@ -24,8 +24,8 @@ pub(super) struct RecipientRestrictions {
     pub receipts: SmallVec<[Option<Blocks>; 16]>,
     /// The positions of the records that only their sender receives, in ascending order.
     pub sender_only: Vec<usize>,
-    /// Mentions of, and replies to, recipients who have blocked the sender. Each pair is (the message's index in the
-    /// log entry, the recipient). In ascending order.
+    /// The recipients who have blocked the sender of a message that mentions them or replies to them. Each pair is (the
+    /// message's index in the log entry, the recipient). The pairs are in ascending order.
     pub blocked_mentions: Vec<(usize, UserId)>,
 }
 

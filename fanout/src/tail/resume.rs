@@ -61,7 +61,7 @@ pub(super) struct ResumingConnections {
     gateway: GatewayId,
     /// Temporary subscriber lists that hold only the connections whose live delivery is being resumed.
     hub: Hub,
-    /// These connections have received every entry up to this index.
+    /// The log index up to which these connections have received every entry.
     upto: LogIndex,
     done: oneshot::Sender<Result<LogIndex, MissedEntries>>,
 }

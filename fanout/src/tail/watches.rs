@@ -42,7 +42,7 @@ struct WatchedUser {
 
 impl Watches {
     /// Subscribes the user `by` to the presence (online status) of `users`, or renews those subscriptions. Returns
-    /// `false` and changes nothing if that would exceed the limit, `most`, on watched users.
+    /// `false` and changes nothing if `by` would then watch more than `most` users.
     pub fn begin(&mut self, by: UserId, users: &[UserId], most: u64, now: TimeMs) -> bool {
         let users: HashSet<UserId> = users.iter().copied().collect();
         let has_room = (self.count_other_watched_users(by, &users, now) + users.len()) as u64 <= most;
@@ -71,8 +71,8 @@ impl Watches {
         watched.by.iter().copied().filter(|by| until(by) > Some(now)).collect()
     }
 
-    /// Records the statuses sent in response to a new watch. A status already reported to other watchers is not
-    /// overwritten.
+    /// Records the presence statuses that were sent in response to a new presence subscription. A status that was
+    /// already reported to other subscribers is not overwritten.
     pub fn answered(&mut self, presences: &[Presence]) {
         for presence in presences {
             if let Some(watched) = self.of.get_mut(&presence.user) {

@@ -29,7 +29,7 @@ const CLAIMS_BYTES: usize = 1 + 4 * size_of::<u64>();
 /// mistaken for a token, whose signature alone has 86 characters.
 pub(crate) const TOKEN_PROOF_BYTES: usize = CLAIMS_BYTES + size_of::<u128>();
 
-/// The bit in the role byte that marks a bot.
+/// The bit in a token proof's role byte that marks the token's holder as a bot.
 const BOT_ROLE_BIT: u8 = 128;
 /// The bit in a token proof's role byte that marks the caller as a backend (a holder of a service key). The lower bits
 /// hold that key's scopes.

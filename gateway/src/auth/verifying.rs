@@ -136,7 +136,8 @@ fn check_times(claims: &TokenClaims, now: TimeMs) -> Result<(), TokenError> {
     if begun && !over && sane { Ok(()) } else { Err(TokenError) }
 }
 
-/// Returns the role that the claims grant. Ignores unknown scopes, which come from a newer version.
+/// Returns the role that a token's claims grant. Unknown permission scopes are ignored, because they come from a newer
+/// version of Skein.
 fn role_from_claims(claims: &TokenClaims) -> Role {
     let known = |scope: &&str| Scope::ALL.iter().any(|known| known.name() == *scope);
     match claims.scope.as_deref() {

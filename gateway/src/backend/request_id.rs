@@ -41,7 +41,7 @@ impl RequestId {
         span.in_scope(|| CURRENT_NUMBER.sync_scope(self.number, work))
     }
 
-    /// Awaits `answering` as part of this request, and logs its outcome.
+    /// Awaits the future `answering`, which computes this request's response, and logs the outcome.
     pub(crate) async fn trace(self, span: Span, answering: impl Future<Output = Answer>) -> Answer {
         let logged = async move {
             let answer = answering.await;

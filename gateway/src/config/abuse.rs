@@ -48,7 +48,7 @@ pub struct AbuseConfig {
     pub address_pending_connections: u32,
     /// Rate limit on new connections from one IP address.
     pub address_connects: Rate,
-    /// Accounts registered from one address.
+    /// Rate limit on account registrations from one IP address.
     pub address_registrations: Rate,
     /// Rate limit on wrong passwords and invite codes from one IP address.
     pub address_login_failures: Rate,

@@ -13,7 +13,7 @@ const ZONE_BYTES_MAX: usize = 64;
 /// Maximum length of `media.url`. Bounded because every node stores it, and every media URL begins with it.
 const URL_BYTES_MAX: usize = 256;
 
-/// The invalid key, and the reason.
+/// A configuration key with an invalid value, and the reason why it is invalid.
 type InvalidKey = (&'static str, String);
 
 impl Config {

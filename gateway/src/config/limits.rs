@@ -17,7 +17,7 @@ pub fn serialize<S: Serializer>(limits: &Limits, serializer: S) -> Result<S::Ok,
     )
 }
 
-/// Reads limits on top of the defaults. An unknown name is an error.
+/// Deserializes the limits, using the default for any that are omitted. An unknown limit name is an error.
 pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Limits, D::Error> {
     let mut limits = Limits::default();
     for (name, Size(value)) in BTreeMap::<String, Size>::deserialize(deserializer)? {

@@ -34,7 +34,7 @@ pub struct Sources {
     pub flags: Vec<(String, String)>,
 }
 
-/// A configuration error, with the key, its source and the problem.
+/// A configuration error. It names the configuration key, where the key was set, and the problem.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// The file cannot be read.
@@ -137,8 +137,8 @@ fn known_keys(defaults: &Config) -> Value {
     known.extract().expect("the default Config deserializes")
 }
 
-/// Some configuration keys contain a section name that the operator chose. This replaces that name with
-/// `NAME_WILDCARD`, and returns the new key and the name.
+/// Replaces the operator-chosen section name that some configuration keys contain with `NAME_WILDCARD`. Returns the
+/// resulting key and the name that was replaced.
 fn replace_name_with_wildcard(key: &str) -> (String, Option<&str>) {
     let below = |named: &'static str| {
         let (name, rest) = key.strip_prefix(named)?.strip_prefix('.')?.split_once('.')?;

@@ -249,7 +249,7 @@ pub struct JournalConfig {
 pub struct SequencerConfig {
     /// Maximum bytes of commands batched into one Raft log entry.
     pub entry_bytes_max: Size,
-    /// Maximum number of entries in flight per shard.
+    /// Maximum number of log entries per shard that have been submitted to Raft and are still unanswered.
     pub entries_in_flight: usize,
     /// Maximum number of commands per shard that are waiting to be proposed to Raft.
     pub queue_commands_max: usize,

@@ -28,7 +28,8 @@ const RESPONSE_BYTES_MAX: usize = 512 << 10;
 /// The HTTP client that calls the pre-send hook's server.
 struct HookClient {
     webhook: Arc<ArcSwap<Webhook>>,
-    /// Whether the hook's last response was missing or invalid. Used to log a failure once, not for every message.
+    /// Whether the pre-send hook's last response was missing or invalid. Used to log a failure once, not for every
+    /// message.
     is_lost: AtomicBool,
 }
 

@@ -107,7 +107,7 @@ pub fn check_files(config: &Config) -> Result<Vec<PathBuf>, StartError> {
     inspect_files(config).map(|report| report.missing)
 }
 
-/// Like [`check_files`], and also returns warnings.
+/// Checks the same files as [`check_files`] does, and also returns warnings about them.
 pub fn inspect_files(config: &Config) -> Result<FileReport, StartError> {
     let certificates = Certificates::load(&config.tls, &config.cluster.tls)?;
     let mut warnings = certificates.warnings();

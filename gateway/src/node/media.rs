@@ -41,7 +41,8 @@ pub(super) fn start_media_store(
     Ok(storage.local_store)
 }
 
-/// Returns where clients get the files that were uploaded to the node `place`. `here` is this node.
+/// Returns the address from which clients download the files that were uploaded to the node `place`. `here` is this
+/// node's id.
 fn locate(place: NodeId, here: NodeId, sequencer: &Sequencer) -> Address {
     match sequencer.cluster_map().map_or(Some(place), |map| map.media_holder(place)) {
         None => Address::GivenUp,

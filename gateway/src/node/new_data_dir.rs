@@ -71,10 +71,12 @@ impl NewDataDir {
         self.finish_as(identity)
     }
 
-    /// Like `finish`, but writes the given identity, because the data in the directory already refers to it.
+    /// Completes the new data directory as `finish` does, but writes the given node identity, because the data in the
+    /// directory already refers to that identity.
     pub fn finish_as(self, identity: Identity) -> Result<Identity, DataDirError> {
         self.dir.write_identity(&identity)?;
-        // The marker file of an incomplete directory has no meaning once the identity file exists.
+        // Once the node's identity file exists, the marker file that flags the data directory as incomplete no longer
+        // means anything.
         let mark = self.marker_path();
         std::fs::remove_file(&mark).map_err(io("remove", &mark))?;
         Ok(identity)

@@ -26,7 +26,7 @@ pub struct Reloader {
     pub(super) core: Option<CoreReloadTargets>,
 }
 
-/// The components that a certificate and key reload needs in a process with the core role.
+/// The components that must be updated when a core node reloads its certificates and keys.
 #[derive(Clone)]
 pub(super) struct CoreReloadTargets {
     pub keys: NodeKeys,

@@ -61,7 +61,7 @@ pub struct KindFields {
     pub membership: Option<proto::Membership>,
     /// The details of the recall, if this record recalls a message.
     pub recalled: Option<proto::Recalled>,
-    /// Set for a group change record.
+    /// The change made to the group, if the record describes one.
     pub group: Option<proto::GroupEdited>,
     /// Set for an edit record.
     pub edited: Option<proto::Edited>,

@@ -82,7 +82,7 @@ number! {
 }
 
 impl Bucket {
-    /// The number of buckets, which never changes.
+    /// The number of hash buckets into which conversations are divided. It never changes.
     pub const COUNT: usize = 1 << 16;
 }
 

@@ -65,7 +65,7 @@ impl QueuedOperation {
     }
 }
 
-/// Encoded frames that are not yet in a block.
+/// Encoded journal frames that have not been packed into a journal block yet.
 #[derive(Default)]
 pub(crate) struct EncodedFrames {
     pub bytes: Vec<u8>,

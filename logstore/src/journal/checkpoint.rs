@@ -43,7 +43,7 @@ impl Checkpoint {
         Checkpoint { shards: shards.collect() }
     }
 
-    /// Records an operation that has been written.
+    /// Updates the tracked log state for a queued operation that has been written to the journal.
     pub fn note(&mut self, work: &QueuedOperation) {
         let marks = self.shards.entry(work.shard).or_default();
         match &work.what {

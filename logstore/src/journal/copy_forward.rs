@@ -88,8 +88,9 @@ impl Copy {
 }
 
 impl CopyForwardQueue {
-    /// Selects the old entries to copy into the next block, and moves them to `out`. `share` is the block's budget for
-    /// such copies, and `room` is the space available in it, both in bytes.
+    /// Selects the log entries to copy from old journal files into the next block, and moves them to `out`. `share` is
+    /// the number of bytes that the block may spend on such copies, and `room` is the number of bytes still free in the
+    /// block.
     pub fn take(&mut self, shards: &HashMap<ShardId, ShardState>, share: usize, mut room: usize, out: &mut Vec<Copy>) {
         let Some(first) = self.read.front() else { return };
         // Unused copy budget carries over to the next block only as far as needed to fit the next entry. Otherwise one
@@ -148,7 +149,7 @@ impl State {
         (pinned && worth).then_some(oldest)
     }
 
-    /// Bytes of the frames of all entries that are not purged.
+    /// The total size in bytes of the journal frames of all log entries that have not been purged.
     pub fn live_bytes(&self) -> u64 {
         self.shards.values().map(|shard| shard.index.frame_bytes()).sum()
     }

@@ -109,8 +109,9 @@ impl SteppedWriter {
         next
     }
 
-    /// Calls `step` until there is nothing to do, as if steps took no time. Returns the delay until idle work is due,
-    /// or `None` if there is no idle work or the writer has ended.
+    /// Runs the journal's writer by calling `step` until it has nothing to do, as if each call took no time. Returns
+    /// the delay until the writer's idle-time work is due, or `None` if there is no such work or the writer has
+    /// stopped.
     pub fn settle(&mut self) -> Option<Duration> {
         loop {
             match self.step(false) {

@@ -92,8 +92,8 @@ impl FileHeader {
         Ok(Some(FileHeader { salt, number, remains: u32_at(bytes, 28), file_bytes, journal }))
     }
 
-    /// The lowest journal file number whose data may still be in this file after it has been written to. Recycling
-    /// gives a file a new number, so this is either one of the file's earlier numbers or its current one.
+    /// The lowest journal file number whose data may remain in this file after it has been written to. Journal files
+    /// are reused under new numbers, so the result is either the file's current number or one that it had earlier.
     pub fn oldest_life(&self) -> u32 {
         if self.remains == 0 { self.number } else { self.remains }
     }

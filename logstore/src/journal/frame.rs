@@ -37,9 +37,11 @@ pub(crate) enum FrameKind {
     Entry,
     /// A Raft vote, which is stored in the frame's payload.
     Vote,
-    /// Records the last committed entry. A header `tag` of 0 means that nothing is committed.
+    /// A frame that identifies the last committed log entry. If the `tag` field of the frame's header is 0, nothing is
+    /// committed.
     Committed,
-    /// Removes the entries after the log id in the frame header. A header `tag` of 0 removes all entries.
+    /// A frame that truncates the log: it removes the entries after the log id in the frame's header. If the header's
+    /// `tag` field is 0, it removes all entries.
     Truncate,
     /// Removes the log entries up to and including the one whose log id is in the frame header.
     Purge,

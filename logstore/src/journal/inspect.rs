@@ -81,7 +81,8 @@ pub struct JournalFrame<'a> {
     pub entry: Option<EntryKind>,
     /// The shard that the frame belongs to.
     pub shard: ShardId,
-    /// The id of the entry, or the id that a marker frame refers to. `None` for a vote, and for a marker without an id.
+    /// The log id of the entry in this frame or, for a marker frame such as a commit or truncation, the log id that it
+    /// refers to. `None` for a Raft vote, and for a marker without an id.
     pub id: Option<LogId>,
     /// The payload, which this crate does not interpret.
     pub payload: &'a [u8],

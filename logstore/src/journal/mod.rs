@@ -309,7 +309,8 @@ impl Journal {
         self.shared.state.lock().shards.get(&shard).map_or(0, |shard| shard.index.frame_bytes())
     }
 
-    /// The errors for the shard's unpurged entries that could not be read for copying to a newer file. Normally empty.
+    /// Returns the read errors for any of the shard's unpurged log entries that could not be read when they had to be
+    /// copied to a newer journal file. Normally empty.
     pub fn lost(&self, shard: ShardId) -> Vec<Error> {
         let state = self.shared.state.lock();
         let lost = state.shards.get(&shard).into_iter().flat_map(|shard| shard.lost.keys());

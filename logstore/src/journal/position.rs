@@ -11,7 +11,7 @@ pub(crate) const BLOCK_ALIGNMENT: u64 = 4096;
 /// Stored on disk as `file << 32 | offset`. At 500 MB/s in files of 256 MiB, the file numbers last for 68 years.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Position {
-    /// The file's number, from 1; 0 is before the first file.
+    /// The journal file's number, starting at 1. The value 0 denotes a position before the first file.
     pub file: u32,
     /// The byte offset within the file.
     pub offset: u32,

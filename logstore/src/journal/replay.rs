@@ -229,7 +229,7 @@ impl ReplayedShard {
 /// Information about a corrupt journal block, gathered from its intact frames and from the blocks after it.
 #[derive(Default)]
 pub(crate) struct BadBlockContext {
-    /// The first entry of each shard in the blocks after the bad block.
+    /// For each shard, the index of its first log entry in the journal blocks that follow the corrupt block.
     first_after: HashMap<ShardId, LogIndex>,
     /// The shards that have intact frames in the bad block.
     inside: Vec<ShardId>,

@@ -26,8 +26,8 @@ const ZERO_CHUNK_BYTES: usize = 256 << 10;
 /// A file being zeroed is synced after this many chunks, so that the writer's syncs do not queue behind one long sync.
 const ZERO_CHUNKS_PER_SYNC: u64 = 4;
 
-/// The journal tracks the peak number of files in use. It lowers that peak by one after starting this many new files
-/// without reaching the peak again.
+/// The number of new files that the journal must start, without reaching its recorded peak number of files in use,
+/// before it lowers that peak by one.
 const NEW_FILES_PER_PEAK_DECREMENT: u32 = 32;
 
 /// The journal's files.
@@ -212,7 +212,8 @@ impl Files {
         }
     }
 
-    /// Removes and returns a ready file that still holds data from before it was recycled.
+    /// Removes and returns a recycled journal file that is ready for reuse but has not been zeroed, and so still holds
+    /// its old data.
     fn take_unzeroed_file(&mut self) -> Option<RetiredFile> {
         let place = self.ready.iter().position(|ready| ready.head.remains != 0)?;
         let ReadyFile { head, file } = self.ready.remove(place)?;

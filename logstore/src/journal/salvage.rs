@@ -234,8 +234,8 @@ impl Salvage {
     }
 }
 
-/// Decides whether to trust a shard's first frame. A shard first seen after corruption has lost its earlier entries,
-/// unless the frame holds entry 1.
+/// Decides whether a shard's log is complete up to the first frame found for it. If that frame comes after a corrupt
+/// part of the journal, the shard's earlier entries count as lost, unless the frame holds entry 1.
 fn initial_continuity(is_behind_damage: bool, frame: &FrameHeader) -> LogContinuity {
     let is_first = frame.kind == FrameKind::Entry && frame.id.index == LogIndex(1);
     if is_behind_damage && !is_first { LogContinuity::Cut } else { LogContinuity::Whole }
@@ -256,8 +256,8 @@ impl SalvagedShard<'_> {
         let last = self.replayed.marks.last;
         match head.kind {
             FrameKind::Entry if head.copy => {
-                // An error here means that this copy matches no known entry. Ignore it: the original entry was lost to
-                // corruption.
+                // An error here means that this copied entry matches no known log entry, because the original was lost
+                // to corruption. The error is therefore ignored.
                 let _ = self.replayed.copy(head, at);
             }
             FrameKind::Entry => self.entry(head, last, at),

@@ -24,9 +24,10 @@ pub(crate) struct Scan<'a> {
 
 /// The result of reading a block at a file offset.
 pub(crate) enum ScanResult<'a> {
-    /// A block that verifies, and its frames.
+    /// A journal block that passed verification: its header and the bytes of its frames.
     Block(BlockHeader, &'a [u8]),
-    /// A valid header followed by a body that does not verify, with as much of the body as the file contains.
+    /// A journal block whose header is valid but whose body fails verification. Holds the header, and as much of the
+    /// body as the file contains.
     BadBody(BlockHeader, &'a [u8]),
     /// There is no valid block header at this offset.
     Nothing,

@@ -26,7 +26,7 @@ pub struct Entry {
     pub payload: Bytes,
 }
 
-/// A Raft vote, opaque to logstore: at most 64 bytes.
+/// A Raft vote, encoded in at most 64 bytes. This crate stores the bytes without interpreting them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Vote(pub Bytes);
 

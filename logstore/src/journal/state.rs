@@ -111,8 +111,8 @@ impl State {
         Ok(state.round)
     }
 
-    /// Evicts synced entries while the cache exceeds `bytes_max`, and returns them. The caller should drop them only
-    /// after releasing the lock.
+    /// Evicts entries that are already synced to disk until the cache is within `bytes_max`, and returns them. The
+    /// caller should free them only after releasing the lock.
     #[must_use]
     pub fn evict(&mut self, bytes_max: usize) -> Vec<Entry> {
         let State { cache, shards, .. } = self;
@@ -199,7 +199,8 @@ impl State {
 }
 
 impl ShardState {
-    /// The log state reported to the replica. The committed id is capped at the last entry.
+    /// Returns the log state to report to the Raft replica. The committed log id that it reports is never beyond the
+    /// last entry.
     pub fn log(&self) -> ShardLog {
         let committed = self.committed.map(|committed| match self.last {
             Some(last) if last.index < committed.index => Some(last),

@@ -28,7 +28,7 @@ pub(crate) struct TailCache {
     pub limit: Option<usize>,
 }
 
-/// A queue is never shrunk if its capacity is at most this value.
+/// A queue of cached log entries is not shrunk to free memory if its capacity is at most this value.
 const CAPACITY_MIN: usize = 256;
 
 /// Purged and truncated appends are removed from the eviction queue `order` in bulk, which amortizes the cost. That

@@ -99,8 +99,8 @@ impl Journal {
         self.shared.state.lock().files.oldest_life()
     }
 
-    /// Makes the writer switch to a new file as soon as one is ready, so that purged data in the current file can be
-    /// erased.
+    /// Makes the journal's writer switch to a new file as soon as one is ready, so that the purged entries in the
+    /// current file can be erased from disk.
     pub fn begin_next_file(&self) {
         self.shared.state.lock().next_file = true;
         self.shared.work.wake();

@@ -46,8 +46,8 @@ pub(crate) struct Writer {
     batch: Batch,
     /// The id of the last committed entry of each shard, to be written in the same block as the batch.
     committed: Vec<(ShardId, Option<LogId>)>,
-    /// Live entries from old journal files that are rewritten in this batch's block, so that those files can be freed.
-    /// `copy_starts` holds the offsets of their frames in the block.
+    /// Log entries that are still needed and are copied from old journal files into this batch's block, so that the old
+    /// files can be freed. `copy_starts` holds the offsets of their frames in the block.
     copies: Vec<Copy>,
     copy_starts: Vec<u32>,
     /// The journal block that has been written but not yet synced, if any.
@@ -68,8 +68,8 @@ struct UnsyncedBlock {
 pub enum WriterNext {
     /// Call `step` again immediately, because there is more work.
     Step,
-    /// Call `step` again to sync the block that was just written. A simulation first advances its clock by the duration
-    /// of a sync.
+    /// The caller must call `step` again, to sync the block that was just written. In a simulation, the caller first
+    /// advances the clock by the duration of a sync.
     Sync,
     /// Wait for work. If a timeout is given and expires first, call `step` with `is_idle` set.
     Wait(Option<Duration>),
@@ -132,8 +132,8 @@ impl Writer {
         self.sync_durability_marker()
     }
 
-    /// Marks the unneeded journal files found at startup for recycling. They had not been marked yet when the journal
-    /// last stopped.
+    /// Marks for recycling the journal files that recovery found to be unneeded. The journal had stopped before it
+    /// could mark them.
     pub fn retire_recovered(&self) {
         self.shared.state.lock().retire(self.active.head.number);
     }
@@ -449,7 +449,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Fails all waiters and stops the journal. Nothing is accepted from now on.
+    /// Stops the journal, and fails every waiting operation with `error`. The journal accepts no further operations.
     pub fn fail(&mut self, error: &Error) {
         let mut waiting = std::mem::take(&mut self.batch.works);
         {

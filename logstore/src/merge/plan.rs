@@ -53,7 +53,8 @@ pub struct MergePlan {
     pub level: Level,
     /// The rules that determine which data the merge drops.
     pub rules: DropRules,
-    /// The drop rules in `rules` reflect the trim, recall and erasure commands up to this log index.
+    /// The log index up to which trim, recall and erasure commands are reflected in `rules`, which say what data the
+    /// merge drops.
     pub as_of: LogIndex,
     /// Whether the merged segment gets a heads table (the newest record of each conversation). This is true if no later
     /// segment has a heads table.

@@ -136,7 +136,8 @@ fn decompress(stored: &[u8], raw: &mut [u8]) -> Option<usize> {
     })
 }
 
-/// The CRC of the segment's CRC seed, the block's file offset, and the whole block except the CRC field.
+/// Computes a block's CRC. It covers the segment's CRC seed, the block's file offset, and every byte of the block
+/// except the CRC field.
 pub(super) fn block_crc((seed, offset): (u64, u64), block: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&seed.to_le_bytes());

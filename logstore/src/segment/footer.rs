@@ -86,7 +86,7 @@ pub(super) struct Footer {
 }
 
 impl Counts {
-    /// The number of counters that are stored on disk.
+    /// The number of counters that a segment's footer stores on disk.
     pub(crate) const STORED_COUNTER_COUNT: usize = COUNTER_COUNT;
 
     pub(crate) fn to_counter_array(self) -> [u64; COUNTER_COUNT] {

@@ -133,8 +133,9 @@ impl BlockIndex {
         Ok(begins + self.count_matching_entries_after(begins, |entry| entry[..SORT_KEY_BYTES] <= wanted[..])?)
     }
 
-    /// Returns the conversation's last block whose first record is older than `time`, or else the conversation's first
-    /// block. All of the conversation's records in earlier blocks are older than `time`.
+    /// Returns the block at which to start searching a conversation for records from `time` onward. It is the
+    /// conversation's last block whose first record is older than `time` or, if there is none, its first block. All of
+    /// the conversation's records in earlier blocks are older than `time`.
     pub(super) fn first_block_to_search_since(
         &self,
         conversation: ConversationId,

@@ -32,7 +32,8 @@ impl Segment {
     /// that key on, and at most one block of earlier rows.
     pub fn delta_rows_from(self: &Arc<Self>, key: &[u8]) -> DeltaRows {
         let blocks = self.delta_index().len();
-        // If the index is malformed, scanning from the start will detect it.
+        // A malformed index is not reported here. The scan then begins at the first block, and detects the corruption
+        // itself.
         let first = self.delta_index().block_of(key).flatten().unwrap_or(0);
         DeltaRows { segment: self.clone(), blocks, next_block: first, rows: None, from: Bytes::new(), cached: false }
     }

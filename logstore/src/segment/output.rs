@@ -140,7 +140,8 @@ pub(super) struct Spool {
     memory_max: usize,
     spilled: Option<SpillFile>,
     crc: crc32fast::Hasher,
-    /// The number of table rows, index entries or Bloom filter lines in the buffer. The caller maintains this count.
+    /// The number of items in the buffer: table rows, index entries or Bloom filter lines. The caller keeps this count
+    /// up to date.
     pub(super) count: u64,
 }
 

@@ -195,8 +195,8 @@ impl Segment {
         for number in (lowest..=highest).rev() {
             let block = self.record_block(number)?;
             let mut run = self.run(row, number, &block, first)?;
-            // The capacity is only an estimate. This block may hold fewer items than the range has seq_ids, because
-            // some records were trimmed and some are in other blocks.
+            // The vector's capacity is only an estimate. This block may hold fewer items than there are seq_ids in the
+            // requested range, because some records were trimmed and some are in other blocks.
             let wanted = last.0.saturating_sub(first.0).saturating_add(1).min(ITEMS_RESERVED_MAX) as usize;
             let mut items = Vec::with_capacity(wanted);
             while let Some(item) = run.next().map_err(|MalformedData| self.corrupt_record_block_error(number))? {

@@ -324,7 +324,8 @@ impl Segment {
 impl Drop for Segment {
     fn drop(&mut self) {
         let Some(path) = self.obsolete_path.get() else { return };
-        // The segment may hold erased data, which must be gone from both disk and memory once it has no readers.
+        // Evict the segment's blocks from the cache. The segment may hold erased data, which must be gone from both
+        // disk and memory once the segment has no readers.
         self.origin.cache.evict_section_blocks(self.origin.number, Section::Records, self.blocks.len());
         if let Err(error) = self.disk.remove(path)
             && error.kind() != ErrorKind::NotFound

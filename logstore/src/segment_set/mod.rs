@@ -91,8 +91,8 @@ impl SegmentSet {
         Ok(SegmentSet { disk, cache, manifest, segments, left_out: Vec::new() })
     }
 
-    /// Durably replaces the segment set `before` with this one. Segment files that only the old set uses are deleted
-    /// once nobody reads them any more.
+    /// Durably stores this segment set as the replacement for the set `before`. Segment files that only the old set
+    /// uses are deleted once they have no more readers.
     pub fn store_after(&self, before: &SegmentSet) -> Result<()> {
         self.manifest.store(&*self.disk)?;
         let stays =

@@ -37,12 +37,12 @@ pub struct WantedContacts<'a> {
 /// The state of a friendship, as one of the two users sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Friendship {
-    /// Not friends, and no request is pending.
+    /// The two users are not friends, and no friend request is pending.
     #[default]
     Nothing,
     /// This user has sent a friend request.
     Asked,
-    /// The other user has sent a request.
+    /// The other user has sent this user a friend request.
     Invited,
     /// Friends.
     Friends,

@@ -1,4 +1,4 @@
-//! Request errors and their codes.
+//! The errors with which a request can fail, and their protocol error codes.
 
 use std::time::Duration;
 
@@ -109,7 +109,7 @@ codes! {
     AdminsPost = 331, "admins_post";
     /// The group is dissolved.
     Dissolved = 332, "dissolved";
-    /// There is no pending invitation or join request.
+    /// The user has no pending invitation to the group and no pending request to join it.
     NotPending = 333, "not_pending";
     /// The group is in slow mode and you wrote too recently. Send a new message after `retry_after_ms`.
     SlowMode = 334, "slow_mode";
@@ -129,8 +129,8 @@ codes! {
     // 4xx: temporary conditions.
     /// A queue is full: try again after `retry_after_ms`.
     Busy = 400, "busy";
-    /// An earlier pipelined message was not accepted. Resend the messages in order, with a higher `epoch` in the send
-    /// request.
+    /// An earlier message in the same run of ordered sends was not accepted. Resend the messages in order, with a
+    /// higher `epoch` in the send request.
     PredecessorFailed = 401, "predecessor_failed";
     /// Too many requests.
     RateLimited = 402, "rate_limited";

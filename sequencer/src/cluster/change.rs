@@ -65,7 +65,7 @@ impl fmt::Display for Change {
 }
 
 impl ClusterMap {
-    /// The drain, removal or replacement that is in progress.
+    /// Returns the drain, removal or replacement of a node that is in progress, if any.
     pub fn change_in_progress(&self) -> Option<Change> {
         let draining = self.nodes.iter().find(|record| record.state == NodeState::Draining);
         self.removal.map(Removal::as_change).or(draining.map(|record| Change::Drain { node: record.node }))

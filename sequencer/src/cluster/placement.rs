@@ -59,7 +59,8 @@ pub(super) fn replan_with_sole_voter(mut map: ClusterMap, sole_voter: Option<Rep
     map
 }
 
-/// The node that is being removed. If it has a replacement, returns `None` until that replacement has caught up.
+/// Returns the node that is being removed from the cluster. If another node is replacing it, returns `None` until the
+/// replacement has caught up.
 pub(super) fn leaver(map: &ClusterMap) -> Option<NodeId> {
     let removal = map.removal?;
     let may_leave = match removal.successor {

@@ -46,7 +46,7 @@ pub enum ChangeRefused {
         /// The voters that do not respond, in the set of voters that would lack a quorum.
         silent: Vec<NodeId>,
     },
-    /// The node's media files were neither assigned to another node (an heir) nor declared abandoned.
+    /// The operator has neither assigned the node's media files to another node (an heir) nor declared them abandoned.
     #[error("node {0} has media files in its data directory: copy them to another node and name it, or give them up")]
     MediaUndecided(NodeId),
     /// A node was named as its own heir (the node that takes over its media files).
@@ -63,7 +63,8 @@ pub enum ChangeRefused {
     /// The node that is to replace the removed node, or to take over its media files, has no free disk space.
     #[error("node {0} cannot take over, because its disk is full")]
     TargetFull(NodeId),
-    /// The replacement node, or the node that is to take over the media files (the heir), does not answer.
+    /// The node does not answer. It is either the replacement node, or the node chosen to take over the media files
+    /// (the heir).
     #[error("node {0} cannot take over, because it does not answer")]
     TargetSilent(NodeId),
     /// The node is not being drained, removed or replaced.

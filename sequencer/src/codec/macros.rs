@@ -203,7 +203,7 @@ impl TagSet {
         TagSet([a0 | b0, a1 | b1])
     }
 
-    /// Whether the set has this tag.
+    /// Whether the set contains the tag byte `tag`.
     pub fn contains(self, tag: u8) -> bool {
         (self.0[usize::from(tag) / 128] >> (tag % 128)) & 1 == 1
     }

@@ -37,7 +37,8 @@ pub(crate) trait Field: Sized {
 
 /// A field that can be an item of a list.
 pub(crate) trait ListItem: Field {
-    /// A lower bound on the item's encoded length. It limits the allocation for a list to what the input could fill.
+    /// A lower bound on the encoded length of one list item. The decoder uses it to avoid allocating room for more
+    /// items than the remaining input could hold.
     const LEN_MIN: usize;
 }
 

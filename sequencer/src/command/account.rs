@@ -33,7 +33,7 @@ pub enum People {
         user: UserId,
         /// argon2id PHC string.
         password_phc: String,
-        /// The session to keep, or 0 for none.
+        /// The id of the one login session that stays valid, or 0 if none does.
         keep: u64,
         /// Identifies the old password that was checked. The command is refused if the password has changed since.
         /// `None` when an administrator sets the password.
@@ -80,8 +80,8 @@ pub enum People {
     Granted {
         /// The user whose permissions changed. This shard stores their account.
         user: UserId,
-        /// The permission changes up to and including this log entry have been sent to the shards of the user's 1:1
-        /// conversations. Changes in later entries still have to be sent.
+        /// The log index up to which (inclusive) the user's permission changes have been sent to the shards of their
+        /// 1:1 conversations. Changes in later entries still have to be sent.
         upto: LogIndex,
     },
     /// Changes a user's settings for one contact.

@@ -42,7 +42,7 @@ pub enum BackendStep {
         broadcast: u64,
         /// The message.
         text: String,
-        /// The next batch of users to receive the message, in ascending order.
+        /// The next batch of users to receive the broadcast message, in ascending order of id.
         users: Vec<UserId>,
         /// Whether this is the shard's last batch of users.
         is_last: bool,

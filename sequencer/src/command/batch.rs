@@ -79,7 +79,7 @@ impl BatchBuilder {
         self.bytes.len()
     }
 
-    /// Bytes of the entry so far; 0 if nothing was added.
+    /// The size in bytes of the log entry built so far, or 0 if no command has been added.
     pub fn len(&self) -> usize {
         self.bytes.len()
     }

@@ -23,7 +23,8 @@ pub enum Effect {
         /// The account's initial data.
         seed: AccountSeed,
     },
-    /// Sent to the shard that stores the name: the account now exists, so the name claim is final.
+    /// Tells the shard that stores a user name that the account for it now exists, which makes the reservation of the
+    /// name permanent.
     ConfirmName {
         /// The claimed account name, or its confusable skeleton (the form shared by look-alike names).
         name: String,

@@ -12,11 +12,12 @@ pub enum Follow {
     From {
         /// The name of the log consumer.
         name: String,
-        /// The last entry to skip. Processing starts with the next one.
+        /// The index of the last log entry that the log consumer skips. It starts processing with the next entry.
         after: Option<LogIndex>,
     },
-    /// Records that the log consumer has processed all entries up to index `upto`. Ignored if the position would move
-    /// backwards, or if the consumer was restarted after the entry at index `begun`.
+    /// Records that the log consumer has processed all entries up to index `upto`. The command is ignored if it would
+    /// move the consumer's position backwards, or if the consumer has been restarted since the log entry at index
+    /// `begun`.
     Reached {
         /// The name of the log consumer.
         name: String,

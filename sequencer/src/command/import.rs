@@ -60,7 +60,8 @@ pub enum Import {
         conversation: ConversationId,
         /// The import that this step belongs to.
         import: ImportId,
-        /// The conversation's row from the export. This step ignores the newest seq_id stored in the row.
+        /// The conversation's state row, as exported. This import command ignores the row's field for the newest
+        /// seq_id.
         row: ConversationRow,
     },
     /// Imports a conversation's current and former members. Importing a blank row (that of a user who was never a
@@ -146,7 +147,7 @@ pub struct ImportedRecord {
     pub server_msg_id: ServerMsgId,
     /// The message id chosen by the sender.
     pub client_msg_id: ClientMsgId,
-    /// The hash that distinguishes a retry from a different message.
+    /// A hash of the message's body. It tells a retry apart from a different message that reuses the same message id.
     pub body_hash: BodyHash,
     /// When the exporting server accepted the record.
     pub time: TimeMs,

@@ -18,8 +18,8 @@ pub struct CursorMove {
     pub delivered: SeqId,
     /// The seq_id up to which messages were read. 0 leaves the position unchanged.
     pub read: SeqId,
-    /// The number of messages up to seq_id `read`, counting only the kinds that can be unread. It is looked up in the
-    /// record index. The state machine does not trust this value, and clamps it to the valid range.
+    /// The number of messages up to seq_id `read`, including only the kinds of message that count as unread. The number
+    /// comes from a lookup in the record index. The state machine does not trust it, and clamps it to the valid range.
     pub read_ordinal: Ordinal,
 }
 

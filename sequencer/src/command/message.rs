@@ -24,9 +24,9 @@ pub struct Send {
     pub kind: RecordKind,
     /// Hash of kind and body, see [`Send::hash_of`].
     pub body_hash: BodyHash,
-    /// The sequence number of the newest segment file that the proposing node's search for a duplicate of this message
-    /// covered. That search is needed only if the message id is older than the in-memory deduplication window. 0 if
-    /// there was no search (the fast path).
+    /// The number of the newest segment file that the proposing node searched for a duplicate of this message, or 0 if
+    /// it did not search (the fast path). The search is needed only if the message id is older than the in-memory
+    /// deduplication window.
     pub checked_upto: u64,
     /// The message body, which the shard does not interpret.
     pub body: Bytes,
@@ -88,7 +88,8 @@ pub struct Edit {
     pub content: Bytes,
 }
 
-// The encoded fields `kind`, `seq` and `content` double as the body of the record that the edit appends.
+// The encoded fields `kind`, `seq` and `content` are reused as the body of the record that the edit appends to the
+// conversation.
 layout!(Edit { conversation, actor, request, checked_upto, until, kind: EditBodyPrefix, seq, content: RemainingBytes });
 
 impl Edit {

@@ -84,8 +84,9 @@ pub enum Command {
     BeginHistory {
         /// The id of the new timeline of the cluster's data.
         history: HistoryId,
-        /// The new epoch of the outbox sequence numbers, the same for all shards. If the restored snapshot lacks a
-        /// cross-shard message of the previous epoch, that message counts as never sent.
+        /// The new incarnation number of the outboxes (the queues of messages between shards), which is the same for
+        /// all shards. If the restored snapshot lacks a message from the previous incarnation, that message is treated
+        /// as never sent.
         incarnation: u64,
     },
     /// Raises the shard's format level by one step. It must be the only command in its entry, and is ignored if the
@@ -182,8 +183,8 @@ pub enum Command {
     AckEffects {
         /// The shard that applied the effects (cross-shard messages).
         to: ShardId,
-        /// The incarnation of this shard's outbox that `upto` belongs to. Sequence numbers restart with each
-        /// incarnation.
+        /// The incarnation of this shard's outbox (its queue of messages to another shard) to which the sequence number
+        /// `upto` belongs. Each incarnation restarts the sequence numbers.
         incarnation: u64,
         /// The sequence number of the last effect (cross-shard message) applied. It acknowledges all earlier effects
         /// too.
@@ -208,7 +209,7 @@ pub enum Command {
         /// the time of that command. With 0, nothing is dropped.
         drops: SegmentOrdinal,
     },
-    /// Changes nothing; proves that the shard can commit.
+    /// A command that changes nothing. Committing it proves that the shard can commit writes.
     Probe,
     /// Sets a named item of cluster metadata, which every node stores. Valid only in the first shard.
     Tell {
@@ -257,7 +258,7 @@ pub enum Command {
     Retain {
         /// The conversation.
         conversation: ConversationId,
-        /// The policy. `None` selects the cluster's default.
+        /// The retention policy. `None` selects the cluster's default.
         retention: Option<Retention>,
     },
     /// A step of an import.
@@ -287,7 +288,7 @@ pub enum Command {
     Bot(Box<BotStep>),
     /// A command of the backend API.
     Backend(Box<BackendStep>),
-    /// A change to the cluster map.
+    /// A change to the cluster map, which lists the cluster's nodes and the shards' voters.
     Map(Box<MapStep>),
 }
 
@@ -346,9 +347,9 @@ impl Command {
         self.layout_level()
     }
 
-    /// Returns the fields used to detect a retry of this command: its conversation and `checked_upto`. Only commands
-    /// that have an idempotency key and append a record have them. Returns `None` for other commands, and also for
-    /// sends.
+    /// Returns the fields used to detect a retry of this command: its conversation, and `checked_upto`, the newest
+    /// segment file already searched for a duplicate. Only commands that have an idempotency key and append a record
+    /// have these fields. Returns `None` for other commands, and also for sends.
     pub(crate) fn dedup_fields_mut(&mut self) -> Option<(ConversationId, &mut u64)> {
         match self {
             Command::Recall(recall) => Some((recall.conversation, &mut recall.checked_upto)),

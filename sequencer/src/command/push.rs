@@ -81,7 +81,7 @@ pub struct TokenHeld {
     pub user: UserId,
     /// The token.
     pub token: Token,
-    /// The time of registration, by the log timestamps of the shard that stores the user's account.
+    /// When the push token was registered, according to the log timestamps of the shard that stores the user's account.
     pub since: TimeMs,
 }
 

@@ -27,8 +27,8 @@ pub enum Redaction {
         conversation: ConversationId,
         /// The record.
         seq: SeqId,
-        /// Identifies the part of the body to remove: the original sender's id in a list of forwarded messages, the
-        /// text's hash for a reaction, otherwise 0.
+        /// Identifies which part of the record's body to remove. For a list of forwarded messages, it is the original
+        /// sender's id. For a reaction, it is the hash of the reaction's text. Otherwise it is 0.
         part: u64,
     },
     /// Records that the search for copies of an erased user's text, such as quotes, is complete. Every step that

@@ -286,7 +286,8 @@ impl Group {
         &self.receiving
     }
 
-    /// On the leader, the send time of the last request that a majority acknowledged.
+    /// If this replica is the leader, returns when it sent the latest Raft request that a majority of replicas
+    /// acknowledged.
     pub(crate) fn last_majority_ack_at(&self) -> Option<Instant> {
         self.raft.metrics().borrow_watched().last_quorum_acked.map(|at| *at)
     }

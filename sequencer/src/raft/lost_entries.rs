@@ -110,9 +110,9 @@ pub(crate) async fn detect_lost_entries(
             )
         }
     }
-    // Unless a vote in `term` or later is already stored, store one for this node itself, a candidate that no peer
-    // knows of. The replica may have voted in that term before it lost data, and must not vote twice. The vote of that
-    // term's leader still ranks higher than this one.
+    // The replica may have voted in `term` before it lost data, and must not vote twice. So unless a vote in `term` or
+    // later is already stored, store a vote for this node itself, although no peer knows it as a candidate. The vote of
+    // that term's leader still ranks higher than this placeholder vote.
     let vote = vote.filter(|vote| vote.leader_id.term >= term.0).unwrap_or_else(|| RaftVote::new(term.0, us.id().0));
     let owed = kept.and_then(|kept| kept.owed).max(Some(owed));
     let vote = Vote(StoredVote { vote, owed, generation: us.generation }.encode());
@@ -120,8 +120,8 @@ pub(crate) async fn detect_lost_entries(
     saved.map_err(|error| Error::Raft { shard: us.shard, what: error.to_string() })
 }
 
-/// Queries the peers until enough of them have reported what they know of this replica's log. More responses are needed
-/// if `has_lost_data` returns true for those received so far.
+/// Asks the peers what they know about this replica's log, until enough of them have responded. The number of responses
+/// required is higher if the callback `has_lost_data` returns true for the responses received so far.
 async fn query_peers_until_enough_respond(
     transport: &dyn Transport,
     us: Replica,

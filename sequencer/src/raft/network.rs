@@ -144,7 +144,8 @@ impl Peer {
         checked.boxed()
     }
 
-    /// Opens an append stream once there is a first request, and returns the responses.
+    /// Waits for the first request, then opens an `AppendEntries` stream to the peer and returns the stream of its
+    /// responses.
     async fn append(&self, mut requests: AppendRequestStream, option: RPCOption) -> AppendResponseStream {
         let Some(first) = requests.next().await else { return stream::empty().boxed() };
         if self.is_for_beats && first.entries.is_empty() {

@@ -55,8 +55,8 @@ const LEASE_MARGIN_MS: u64 = 20;
 /// The voters of a Raft group are ranked, so that they do not all start elections at once. Each rank adds this many
 /// milliseconds to a voter's election timeout.
 const ELECTION_DELAY_PER_RANK_MS: u64 = 200;
-/// Caps the rank that is used to compute a voter's election timeout. Ranks start at 0, so all voters from the third on
-/// get the same extra delay.
+/// The highest rank used in computing a voter's election timeout, where a higher rank means a longer delay. Ranks start
+/// at 0, so the third voter and all later ones get the same extra delay.
 const ELECTION_RANK_MAX: u64 = 2;
 /// The upper bound of the pseudo-random delay added to election timeouts. It keeps candidates of equal priority from
 /// starting elections at the same time.
@@ -107,7 +107,7 @@ struct QuorumAckTracker {
     beats: u32,
 }
 
-/// The action that a group needs at this tick.
+/// What the ticker must do for one Raft group at this tick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TickAction {
     Nothing,

@@ -15,8 +15,8 @@ use crate::runtime;
 /// A candidate for leadership transfer must have responded within this time, which is two and a half heartbeat
 /// intervals.
 const SUCCESSOR_SILENCE_MAX: Duration = Duration::from_millis(500);
-/// Maximum number of entries that a candidate for leadership transfer may lack, so that it catches up within half a
-/// second. This is slightly more than the entries in flight under load.
+/// Maximum number of log entries by which a node may lag and still be a candidate for leadership transfer. Such a node
+/// catches up within half a second. The limit is slightly above the number of entries in flight under load.
 const SUCCESSOR_LAG_MAX: u64 = 16;
 /// The most log entries by which a transfer's target node may trail the leader. The target waits for the missing
 /// entries before it takes over.
@@ -24,7 +24,8 @@ const TARGET_LAG_ENTRIES_MAX: u64 = 64;
 /// Timeout of a leadership transfer. An election takes a few milliseconds, and even a failed election ends within this
 /// time.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout per candidate during shutdown. It is short because time is limited and there may be another candidate.
+/// How long a node that is shutting down tries to transfer leadership to one candidate node. It is short because
+/// shutdown time is limited and another candidate may remain to be tried.
 const SHUTDOWN_TRANSFER_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl Group {

@@ -18,7 +18,8 @@ use crate::raft::witness::ReplicaReport;
 
 /// Carries calls to replicas on other nodes. On the receiving node, [`Group`](super::group::Group) handles them.
 pub(crate) trait Transport: Send + Sync + 'static {
-    /// Sends appends without waiting for earlier responses. The stream ends at the first error.
+    /// Sends Raft `AppendEntries` requests without waiting for the responses to earlier ones. The response stream ends
+    /// at the first error.
     fn append(&self, to: Replica, requests: AppendRequestStream) -> RpcFuture<AppendResponseStream>;
     /// Sends a heartbeat: an append without entries. It may be delayed to be batched with other shards' heartbeats to
     /// the same node.
@@ -29,7 +30,7 @@ pub(crate) trait Transport: Send + Sync + 'static {
     ) -> RpcFuture<StreamAppendResult<TypeConfig>>;
     /// Asks for a vote.
     fn vote(&self, to: Replica, request: VoteRequest<TypeConfig>) -> RpcFuture<VoteResponse<TypeConfig>>;
-    /// Asks whether a vote would be granted.
+    /// Sends a Raft pre-vote request, which asks a replica whether it would grant its vote in an election.
     fn pre_vote(&self, to: Replica, request: VoteRequest<TypeConfig>) -> RpcFuture<VoteResponse<TypeConfig>>;
     /// Asks a replica to take over leadership.
     fn transfer_leader(

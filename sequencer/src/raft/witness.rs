@@ -30,8 +30,8 @@ pub(crate) type VoterSets = Vec<BTreeSet<ReplicaId>>;
 /// A node's report on its replica of one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReplicaReport {
-    /// The log position that the asking replica has acknowledged to the reporting replica, and where the reporting
-    /// replica's log ends.
+    /// Two log positions: the one that the replica asking for this report has acknowledged to the replica that reports,
+    /// and the end of the reporting replica's own log.
     pub(crate) acks: AckReport,
     /// The replica's generation number, which distinguishes it from earlier replicas of the shard on the same node.
     /// `None` if the node has no replica of the shard.

@@ -201,7 +201,8 @@ fn body_without_forwards_from(kind: RecordKind, body: &[u8], sender: UserId) -> 
         return Some(content.into());
     }
     let mut extras = without_fields(extras, &[EXTRAS_PREVIEW, EXTRAS_MEDIA_FIELD_NUMBER]);
-    // The encoded extras must not be empty, so write an empty preview field.
+    // A message's encoded metadata (its `Extras`) must not be zero bytes long, so write a preview field with an empty
+    // value.
     put_field(&mut extras, EXTRAS_PREVIEW, &[]);
     put_media(&mut extras, EXTRAS_MEDIA_FIELD_NUMBER, &content);
     Some(join_extras_and_content(&extras, &content))

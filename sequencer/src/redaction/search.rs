@@ -19,9 +19,9 @@ use crate::{Error, GroupEdited, Malformed, Redaction, Result};
 
 /// The result of searching for copies of erased users' text: the redactions needed to remove those copies.
 pub(crate) struct SearchResults {
-    /// The redactions (removals of copied text) to propose. Those of state rows come before those of records. The
-    /// search finds some rows only through unredacted records, so if the records were redacted first, a repeated search
-    /// would miss those rows.
+    /// The redactions (removals of copied text) to propose. Redactions of state rows come before redactions of records.
+    /// The search finds some rows only through unredacted records, so if the records were redacted first, a repeated
+    /// search would miss those rows.
     pub(crate) steps: Vec<Redaction>,
     /// The affected state rows, with all redactions in `steps` applied. This assumes that the segments hold the shard's
     /// whole state.
@@ -65,7 +65,8 @@ struct CopiedTextSearch<'a> {
     /// users, and forwards of those messages.
     sent: BTreeSet<(ConversationId, SeqId)>,
     steps: BTreeSet<Redaction>,
-    /// The rows changed by the redactions found so far, with their new values.
+    /// The state rows that the redactions (removals of an erased user's text) found so far have changed, with their new
+    /// values.
     rows: BTreeMap<Key, Row>,
 }
 
@@ -100,8 +101,8 @@ impl CopiedTextSearch<'_> {
         Ok(())
     }
 
-    /// Checks one stored version of a row of reaction counts. If it lists a reaction text that is no longer anyone's
-    /// reaction, an erased user may have written that text, so the row is redacted.
+    /// Checks one stored version of a row of reaction counts. If the row lists a reaction text that no user currently
+    /// reacts with, the row is redacted, because an erased user may have written that text.
     fn check_reaction_counts(&mut self, key: &Key, row: &Row) -> Result<()> {
         let (Key::Changes(conversation, _), Row::Changes(row)) = (key, row) else { return Ok(()) };
         let Some(&user) = self.places.get(conversation) else { return Ok(()) };

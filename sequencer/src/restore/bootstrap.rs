@@ -38,8 +38,8 @@ use crate::{Error, Result};
 
 /// The log index stored as "last changed at" in the initial rows of a new shard.
 pub const CONTENT_INDEX: LogIndex = LogIndex(2);
-/// The log index given to those initial records of a new shard that are too old for the dedup window (the period in
-/// which retries are recognized from memory).
+/// The log index assigned to a new shard's initial records if they are older than the deduplication window (the period
+/// in which retries are recognized from memory).
 const PRE_DEDUP_WINDOW_LOG_INDEX: LogIndex = LogIndex(1);
 /// The id of the last log entry that a newly built shard starts with.
 const LAST_LOG_ID: LogId = LogId { term: Term(1), leader: NodeId(0), index: CONTENT_INDEX };
@@ -51,8 +51,9 @@ const STATE_AND_RECENT_RECORDS_SEGMENT: SegmentOrdinal = SegmentOrdinal(2);
 /// The memory limit for each section of a segment being built. A larger section is moved to a temporary file. The limit
 /// is small because all shards are written at once.
 const SECTION_SPILL_THRESHOLD_BYTES: usize = 256 << 10;
-/// The initial value of two counters: the version of the table that maps hash ranges (buckets) to shards, and the
-/// incarnation number of a shard's outbox.
+/// The initial value of two counters. One is the version of the table that maps hash ranges (buckets) to shards. The
+/// other is the incarnation number of a shard's outbox (its queue of messages to other shards), which increases when
+/// the outbox's sequence numbers restart.
 const INITIAL_EPOCH: u64 = 1;
 
 /// Parameters of the new shards, other than their content.
@@ -247,8 +248,8 @@ impl<'a> Content<'a> {
     /// erasure covers messages up to the timestamp in `asked`. Call this in ascending order of user id, before adding
     /// any row.
     pub fn note_erased(&mut self, user: UserId, asked: TimeMs) {
-        // Index 0 makes the erasure apply to no entry of the new log. The original index cannot be reused, because the
-        // new log numbers its entries differently.
+        // Use log index 0, so that the erasure applies to no entry of the new log. The erasure's original index cannot
+        // be reused, because the new log numbers its entries differently.
         let row = Row::Erased(ErasedRow { upto: LogIndex(0), asked });
         self.erased.push(DeltaRow { key: Key::Erased(user).encode(), value: Some(row.encode()) });
     }

@@ -13,11 +13,11 @@ use crate::row::SYSTEM_USER;
 pub struct AuditLog;
 
 impl AuditLog {
-    /// How long an entry is kept, in days. The retention job removes older entries.
+    /// How many days an audit log entry is kept. The retention job removes older entries.
     pub const DAYS_KEPT: u64 = 400;
     /// How many entries are kept, whatever their age. The state machine removes older entries.
     pub const ENTRIES_KEPT: u64 = 1_000_000;
-    /// Maximum length of an encoded entry.
+    /// Maximum length in bytes of an encoded audit log entry.
     pub const ENTRY_BYTES_MAX: usize = 4096;
 
     /// The id of the conversation whose records are the audit log's entries.

@@ -36,7 +36,7 @@ pub struct BotKey {
     pub name: String,
     /// The key's permissions as a bit set, which this crate does not interpret.
     pub scopes: u32,
-    /// Hash of the secret.
+    /// The hash of the API key's secret.
     pub hash: [u8; 32],
     /// The log time at which the key was created.
     pub since: TimeMs,

@@ -83,7 +83,7 @@ pub enum MediaDisposition {
     Undecided,
     /// The node has no media files.
     NoFiles,
-    /// The operator has copied the files to the given node, which serves them from now on.
+    /// The operator has copied the removed node's media files to the given node, which serves them from now on.
     Heir(NodeId),
     /// The operator has accepted that the removed node's media files will be lost.
     GivenUp,
@@ -104,7 +104,8 @@ pub(crate) enum Successor {
     Nobody,
     /// The node will be replaced by whichever node joins the cluster next.
     Awaited,
-    /// The replacement is the given node. If that is the replaced node itself, it has joined again with a new disk.
+    /// The node is being replaced by the given node. If the two ids are equal, the node has rejoined the cluster with a
+    /// new disk.
     Node(NodeId),
 }
 
@@ -278,7 +279,7 @@ impl NodeState {
 }
 
 impl Plan {
-    /// The voters that `shard` should have.
+    /// The replicas that should be the Raft voters of `shard`.
     pub(crate) fn voters_of(&self, shard: ShardId) -> &[ReplicaId] {
         if shard == ShardId::META { &self.meta_voters } else { &self.voters }
     }

@@ -38,8 +38,8 @@ pub struct MediaRow {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct AvatarRef {
-    /// The avatar's owner. For a group, this is the group's id. For a user, it is the id of their system log
-    /// (notification conversation).
+    /// Identifies whose avatar this is. For a group, it is the group's conversation id. For a user, it is the id of
+    /// their system log (the conversation that holds their notifications).
     pub of: ConversationId,
     /// Identifies the attempt to set the avatar. Each attempt has its own reference to the file, so that releasing one
     /// reference never affects a concurrent attempt.

@@ -27,8 +27,8 @@ const APPENDS_IN_FLIGHT_MAX: usize = 4;
 /// stalls for so long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Limits the number of unacknowledged append requests. This value is dropped when nobody awaits responses any more.
-/// Any remaining requests are then sent without the limit.
+/// Limits the number of unacknowledged Raft append requests. When no task awaits their responses any more, this value
+/// is dropped, and any remaining requests are then sent without the limit.
 pub(super) struct InFlightWindow(Arc<Semaphore>);
 
 impl InFlightWindow {

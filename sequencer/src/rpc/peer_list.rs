@@ -93,7 +93,7 @@ impl PeerDirectory {
         self.0.list.borrow().clone()
     }
 
-    /// Replaces the current list if `list` is newer, and stores it.
+    /// Replaces the current peer list with `list` and stores it, if `list` is newer.
     pub(crate) async fn adopt(&self, list: PeerList) {
         let is_newer = self.0.list.send_if_modified(|current| {
             let is_newer = list.version > current.version;

@@ -79,7 +79,7 @@ impl Replicas {
         }
     }
 
-    /// The reasons for which this node avoids leading any shard.
+    /// Returns the reasons why this node currently avoids being the leader of any shard.
     pub(crate) fn leadership_vetoes(&self) -> Vec<&'static str> {
         self.vetoes.lock().iter().copied().collect()
     }

@@ -24,7 +24,7 @@ use crate::rpc::codec::catch_up::{decode_catch_up_response, encode_catch_up_requ
 /// throughput, because other work needs the disk too.
 pub const MOVE_BYTES_PER_SECOND: u64 = 64 << 20;
 
-/// The segment sender for one peer.
+/// Sends segment files to one peer.
 #[derive(Clone)]
 pub(super) struct SegmentSender {
     line: LazyChannel,

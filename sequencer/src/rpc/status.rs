@@ -108,10 +108,10 @@ impl RpcClient {
         Ok(())
     }
 
-    /// Checks that no other process runs as this node, by calling the address that the cluster has recorded for it.
-    /// Peers would accept a node started from a copied data directory, and both it and the original would vote. The
-    /// copy detects this because the original answers the call. A missing response proves nothing, since some networks
-    /// do not let a node reach its own address.
+    /// Checks that no other process is running with this node's id, by calling the address that the cluster has
+    /// recorded for this node. If a node were started from a copy of another's data directory, peers would accept both,
+    /// and both would vote. The copy detects this because the original answers the call. Getting no response proves
+    /// nothing, since some networks do not let a node reach its own address.
     async fn check_no_other_process_has_node_id(&self) -> Result<()> {
         let Some(address) = self.us.own_recorded_address() else { return Ok(()) };
         let node = self.us.node();

@@ -41,7 +41,8 @@ struct TlsSettings {
     authorities: Vec<CertificateDer<'static>>,
     roots: Arc<RootCertStore>,
     callers: Arc<dyn ClientCertVerifier>,
-    /// The TLS settings as rustls configs, because tonic's TLS configs cannot change once a listener or channel exists.
+    /// The TLS settings are kept as rustls configs, because tonic's own TLS configs cannot be changed once a listener
+    /// or channel exists.
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
 }
@@ -139,8 +140,8 @@ impl PeerTls {
             .map_err(|error| unusable_certificate_error(&error))
     }
 
-    /// Checks that this certificate is valid as a server certificate for the names in it, as seen by a client that
-    /// trusts the same CA.
+    /// Checks that a peer that trusts the same CA would accept this certificate as a server certificate for the names
+    /// that it lists.
     pub fn check_as_called(&self) -> Result<()> {
         let settings = self.current_settings();
         let (own, between) = settings.leaf_and_intermediates()?;

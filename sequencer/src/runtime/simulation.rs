@@ -54,7 +54,7 @@ struct TaskId(u64);
 
 struct SimulatedTask {
     machine: Machine,
-    /// `None` while the task is being polled.
+    /// The task's future. `None` while the task is being polled.
     future: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     waker: Waker,
 }

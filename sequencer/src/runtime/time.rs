@@ -114,7 +114,7 @@ impl Future for Sleep {
     }
 }
 
-/// Waits for a future until an instant.
+/// A future that waits for another future, but only until a deadline.
 pub struct Timeout<F> {
     future: Pin<Box<F>>,
     sleep: Sleep,

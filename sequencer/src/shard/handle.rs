@@ -306,7 +306,8 @@ impl Shard {
         self.group.as_ref().is_some_and(|group| group.current_term_if_leader().is_some())
     }
 
-    /// Whether part of the shard is unreadable, so that data which is not found may have existed.
+    /// Whether part of the shard's data is unreadable. If so, a lookup that finds nothing does not prove that the data
+    /// never existed.
     pub fn is_damaged(&self) -> bool {
         !self.damage.is_empty()
     }

@@ -157,7 +157,7 @@ impl ShardCore {
                 runtime::sleep(RETRY_AFTER).await;
                 self.prefetcher().stage.lock().prefetch.failed(job);
             }
-            // The runtime is stopping, so nothing waits for the result.
+            // The async runtime is shutting down, so no task is waiting for the result.
             Err(_) => return,
         }
         self.spawn_loads();

@@ -152,8 +152,8 @@ fn event_for_ending_friendship(friendship: Friendship) -> Option<News> {
 }
 
 impl News {
-    /// The friendship state after this event. If `by_user` is true, this is the state as seen by the user who acted.
-    /// Otherwise it is the state as seen by the other user.
+    /// Returns the state of the friendship after this event: as seen by the user who acted if `by_user` is true, and as
+    /// seen by the other user if it is false.
     fn friendship(self, by_user: bool) -> Friendship {
         match self {
             News::Asked if by_user => Friendship::Asked,

@@ -359,7 +359,7 @@ impl ShardState {
         self.unsealed_bytes
     }
 
-    /// Whether a message id is so old that the dedup window (the recent ids kept in memory) cannot tell if it was
+    /// Whether a message id is too old for the deduplication window (the recent ids kept in memory) to tell if it was
     /// already accepted. If so, the caller must look the id up with [`ShardState::look_up_old`], and include
     /// [`ShardState::checked_upto`] in its proposal. Both calls must use the same view of the state.
     pub fn needs_look_up(&self, id: ClientMsgId) -> bool {

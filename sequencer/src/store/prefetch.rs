@@ -100,8 +100,8 @@ impl Prefetch {
         }
     }
 
-    /// Registers an appended entry, and queues loads for the rows it touches that are not in memory. An entry that does
-    /// not decode touches nothing.
+    /// Registers a newly appended log entry, and queues loads for the state rows that it needs and that are not in
+    /// memory. No rows are loaded for an entry that cannot be decoded.
     pub fn append(&mut self, index: LogIndex, payload: &Bytes, state: &ShardState) {
         if state.is_whole() {
             return;

@@ -32,7 +32,7 @@ use crate::{Error, Result};
 /// Average row size, used to convert a scan's row limit into bytes for the store.
 const AVERAGE_ROW_BYTES: usize = 128;
 
-/// The source of a shard's rows that are not in memory.
+/// Reads a shard's state rows from disk when they are not in memory.
 pub struct SealedRows {
     shard: ShardId,
     /// The size, in bytes, of the cache of the redb database that holds the shard's on-disk state store.
@@ -264,10 +264,11 @@ impl RowSources {
     }
 }
 
-/// Merges the scan results of several sources, added newest first.
+/// Merges the rows scanned from several sources. The sources must be added newest first.
 struct ScanMerger {
     rows: BTreeMap<Bytes, Option<Bytes>>,
-    /// The key up to which every source has been scanned completely. `None` if all were scanned to the end.
+    /// The key up to which every source of rows has been scanned completely. `None` if all sources were scanned to
+    /// their end.
     upto: Option<Bytes>,
 }
 

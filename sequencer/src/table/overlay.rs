@@ -37,8 +37,8 @@ pub struct Table<K, V> {
     current: Sharded<K, V>,
     /// The read-only layers, oldest first. Each holds the rows written between two consecutive `Seal` commands.
     frozen: VecDeque<Arc<Sharded<K, V>>>,
-    /// The oldest frozen (read-only) layer is merged into the base layer one hash table at a time. This is the index of
-    /// the next table to merge.
+    /// The index of the next hash table to merge from the oldest frozen (read-only) layer into the base layer. That
+    /// layer is merged one hash table at a time.
     fold_next: usize,
     base: Sharded<K, CachedRow<V>>,
     loaded: Sharded<K, Option<V>>,
@@ -112,7 +112,7 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         self.base.prefetch_tags(hash);
     }
 
-    /// Prefetches the row that a lookup is likely to find.
+    /// Loads into the CPU cache the row that a lookup of the key with this hash is likely to find.
     #[inline]
     pub(crate) fn prefetch_row(&self, hash: u64) {
         if !self.current.prefetch_row(hash) && !self.frozen.iter().rev().any(|layer| layer.prefetch_row(hash)) {
@@ -207,7 +207,8 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         self.frozen.push_back(Arc::new(std::mem::replace(&mut self.current, next)));
     }
 
-    /// The rows written since the last freeze, unordered, each with the older row that it replaced.
+    /// Iterates in arbitrary order over the rows written since a layer was last frozen (made read-only). Each comes
+    /// with the older version of the row that it replaced, if any.
     pub(crate) fn rows_written_since_freeze(&self) -> impl Iterator<Item = (&K, &V, Option<&V>)> {
         let before = |key: &K| self.lookup_in_older_layers(self.hasher.hash_one(key), |k| k == key).flatten();
         self.current.iter().map(move |(key, row)| (key, row, before(key)))
@@ -265,8 +266,8 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         self.loaded.insert(hash, key, row, |k| self.hasher.hash_one(k));
     }
 
-    /// Unpins a key, so that its row may be evicted from memory. The row moves to the ordinary cache of rows from disk.
-    /// If the pin only recorded that the key has no row, that is forgotten.
+    /// Unpins a key, so that its row may be evicted from memory. The row moves to the ordinary cache of rows read from
+    /// disk. If the key was pinned only to record that it has no row, that record is discarded.
     pub fn unload(&mut self, key: &K) {
         let hash = self.hasher.hash_one(key);
         let Some(Some(row)) = self.loaded.remove(hash, key) else { return };

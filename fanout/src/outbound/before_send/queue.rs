@@ -19,7 +19,8 @@ pub const REQUESTS_MAX: usize = 8;
 /// client frame has the same two limits.
 const BATCH_MESSAGES_MAX: usize = 256;
 const BATCH_BYTES_MAX: usize = 64 << 10;
-/// Maximum number of queued messages. Reached only if the hook is not responding.
+/// Maximum number of messages that may wait for the pre-send hook. The limit is reached only if the hook is not
+/// responding.
 pub(super) const QUEUED_MESSAGES_MAX: usize = 4096;
 
 type VerdictSender = oneshot::Sender<Vec<Verdict>>;
@@ -58,7 +59,7 @@ impl HookQueue {
         HookQueue { judge, queue: Mutex::default() }
     }
 
-    /// Queues messages for the hook. Their verdicts are returned together.
+    /// Queues messages to be checked by the pre-send hook. The hook's verdicts on them are returned together.
     pub fn join(self: &Arc<Self>, questions: Vec<Question>) -> oneshot::Receiver<Vec<Verdict>> {
         let (answer, answered) = oneshot::channel();
         let mut queue = self.queue.lock();

@@ -24,8 +24,8 @@ use catch_up::CatchUp;
 pub(crate) struct LogBatch {
     /// The records, in ascending seq_id order within each conversation.
     pub records: Vec<Record>,
-    /// All records up to this log index have now been returned. Some records in this batch may come from later log
-    /// entries.
+    /// The log index up to which all records have now been returned. The batch may also contain some records from later
+    /// log entries.
     pub upto: LogIndex,
 }
 
@@ -124,8 +124,8 @@ impl LogReader {
         self.noted.begun
     }
 
-    /// Stores `upto` as the log position of this log consumer (follower). Skips the write if there are no records after
-    /// the position that is already stored.
+    /// Stores `upto` as the log index that this log consumer (follower) has processed up to. The write is skipped if
+    /// the log has no records after the index that is already stored.
     pub async fn reached(&mut self, upto: LogIndex) -> Result<(), RequestError> {
         if upto <= self.noted.upto || self.noted.upto >= self.newest {
             return Ok(());
@@ -136,7 +136,8 @@ impl LogReader {
         Ok(())
     }
 
-    /// Whether this reader is obsolete, because its follower has been moved to another log position or removed.
+    /// Whether this log reader is obsolete, because the log consumer (follower) that it reads for has been removed or
+    /// moved to another log position.
     pub fn is_over(&self) -> bool {
         let noted = self.shard.read(|state, _| state.follower(&self.name));
         noted.is_none_or(|noted| noted.begun != self.noted.begun)

@@ -122,7 +122,8 @@ impl Caller {
         let Ok(asked) = timeout_at(until, self.start_request(request)).await else {
             return Err(self.record_no_response("the request timed out"));
         };
-        // The concurrency permit is held until the response has been read.
+        // Keep the permit (`_turn`) until the response has been read, so that the request counts against the
+        // concurrency limit until then.
         let (_turn, response) = asked.map_err(|why| self.record_no_response(&why))?;
         Ok(self.read_response(response, until).await)
     }

@@ -18,7 +18,7 @@ pub enum Pushed {
     },
     /// A permanent failure. The notification is counted, logged and dropped.
     Refused {
-        /// A description for operators.
+        /// A description of the failure, for operators.
         reason: String,
     },
 }

@@ -92,7 +92,7 @@ pub struct HttpOptions {
     pub url: String,
     /// PEM file with the trusted CA certificates. If empty, the system's roots.
     pub ca_file: PathBuf,
-    /// File with the value of `${secret}`. Empty for none.
+    /// The file whose contents replace the placeholder `${secret}` in templates. Empty if there is no such file.
     pub secret_file: PathBuf,
     /// Request headers, each as `name: value`.
     pub headers: Vec<String>,

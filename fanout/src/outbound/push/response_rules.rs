@@ -38,7 +38,7 @@ impl Rules {
         self.0.iter().any(|rule| matches!(rule, Rule::Field(..)))
     }
 
-    /// Whether any rule matches.
+    /// Whether any of the rules matches the push provider's HTTP response.
     pub fn any_matches(&self, answer: &HttpResponse, json: &Value) -> bool {
         self.0.iter().any(|rule| match rule {
             Rule::Status(status) => answer.status.as_u16() == *status,

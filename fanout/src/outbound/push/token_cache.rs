@@ -70,8 +70,8 @@ impl TokenCache {
         held.store_login_result(now, outcome)
     }
 
-    /// Removes a token that the provider refused from the cache. Returns whether a retry with a new token may succeed,
-    /// which is `false` if the refused token was only just issued.
+    /// Removes a cached authentication token after the push provider has refused it. Returns whether a retry with a new
+    /// token may succeed, which is `false` if the refused token was only just issued.
     pub async fn drop_refused(&self, refused: &Secret, now: TimeMs) -> bool {
         let mut held = self.held.lock().await;
         match &held.token {

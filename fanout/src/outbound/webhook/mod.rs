@@ -90,11 +90,12 @@ impl Post for Webhook {
 
 /// Supplies the transport and payload encoding for webhooks.
 pub trait Outside: Send + Sync {
-    /// Creates a client for a receiver, or reports what is wrong with its URL or secret.
+    /// Creates a client for the HTTP endpoint that receives a webhook's events, or reports what is wrong with its URL
+    /// or secret.
     fn receiver(&self, name: &str, url: &str, secret: &str) -> Result<Arc<dyn Post>, String>;
 
-    /// Like `receiver`, for a user-supplied URL, which must not give access to addresses that only this server can
-    /// reach.
+    /// Creates a webhook client as `receiver` does, but for a URL that a user supplied. Such a URL must not give the
+    /// user access to addresses that only this server can reach.
     fn receiver_of_user(&self, name: &str, url: &str, secret: &str) -> Result<Arc<dyn Post>, String>;
 
     /// Encodes the body of a webhook request that reports these records of a shard.
@@ -188,7 +189,7 @@ impl Hooks {
         self.all_hooks().into_iter().filter(|hook| hook.bot().is_none()).collect()
     }
 
-    /// Returns a bot's hook.
+    /// Returns the webhook of the given bot, if it has one.
     pub fn of_bot(&self, bot: UserId) -> Option<Hook> {
         self.all_hooks().into_iter().find(|hook| hook.bot() == Some(bot))
     }

@@ -142,7 +142,7 @@ impl HookSender {
         Ok(())
     }
 
-    /// Whether the hook may currently receive events. Only a bot's hook can be inactive.
+    /// Whether the webhook may currently receive events. Only a bot's webhook can be inactive.
     async fn is_active(&self) -> Result<bool, RequestError> {
         match &self.listener {
             Some(listener) => listener.is_active().await,

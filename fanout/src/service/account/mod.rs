@@ -109,7 +109,8 @@ impl Accounts {
         self.reserve_name(&name, looks, String::new(), request).await
     }
 
-    /// Claims a name that was just found to be free, and waits until its account exists.
+    /// Reserves a user name that the caller has just found to be free, and waits until the account with that name has
+    /// been created.
     async fn reserve_name(
         &self,
         name: &str,
@@ -171,8 +172,8 @@ impl Accounts {
             Err(fault) => Err(fault),
         };
         match changed {
-            // This may be a retry of a change that already succeeded, so report success if the new password is now the
-            // valid one.
+            // This may be a retry of a password change that already succeeded, so report success if the new password is
+            // already the valid one.
             Err(fault) if matches!(fault.code, Code::BadCredentials | Code::SessionOver) => {
                 self.check_password(user, new).await
             }

@@ -28,8 +28,8 @@ use crate::{Code, Limits, RequestError};
 /// The retry delay given to a client when the password hashing queue is full. It is about the time needed to hash every
 /// password in a full queue.
 const BUSY_RETRY_AFTER: Duration = Duration::from_secs(1);
-/// How long a password hash waits for an idle CPU: ten times the duration of a hash. If no CPU becomes idle in that
-/// time, all are saturated.
+/// How long a password hashing job waits for an idle CPU. This is ten times as long as one hash takes, so if no CPU
+/// becomes idle in that time, all CPUs are saturated.
 const IDLE_CPU_WAIT_MAX: Duration = Duration::from_millis(250);
 /// The queue length from which a hashing thread sleeps between hashes, so that it does not use up the CPU quota (see
 /// [`crate::yield_now()`]).

@@ -108,7 +108,8 @@ async fn send_one_batch_per_shard(core: &Core) -> bool {
 }
 
 async fn send_batch(core: &Core, shard: &Shard, broadcast: &Broadcast, after: UserId) -> Result<(), RequestError> {
-    // Catch up first, because a new leader may not have applied the newest accounts yet.
+    // Wait until this replica has applied all committed entries, because a new leader may not have applied the entries
+    // that created the newest accounts yet.
     shard.read_barrier().await?;
     let page = shard.accounts_after(after, USERS_PER_BATCH).await?;
     let (text, is_last) = (broadcast.text.clone(), page.next_after.is_none());

@@ -225,8 +225,8 @@ impl ShardSweep<'_> {
             if allowed == 0 {
                 return Ok(());
             }
-            // Trim at most `allowed` seq_ids. That respects the limit on messages, because a range of n seq_ids
-            // contains at most n messages.
+            // Trim at most `allowed` seq_ids. This keeps within the limit on how many messages may be removed, because
+            // a range of n seq_ids contains at most n messages.
             before = SeqId(begin.0 + allowed).min(wanted);
             last = last_trimmed_ordinal_and_time(self.shard, conversation, before).await?;
         }
@@ -249,8 +249,8 @@ impl ShardSweep<'_> {
         }
     }
 
-    /// Returns how many more messages may be removed today. The daily limit is 5% of the messages that the shard held
-    /// at the start of the day.
+    /// Returns how many more messages the retention job may remove today. The daily limit is 5% of the messages that
+    /// the shard held at the start of the day.
     fn remaining_daily_budget(&self) -> u64 {
         if self.force {
             return u64::MAX;

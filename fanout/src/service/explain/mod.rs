@@ -26,7 +26,7 @@ use crate::{Code, Extras, RequestError};
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum ExplainedUsers {
-    /// Explain the message for one user, who need not be a member of the conversation.
+    /// Explain what happened to the message for one user, who need not be a member of the conversation.
     One(UserId),
     /// Up to `limit` current and former members whose ids are above `after`.
     Members {
@@ -70,7 +70,8 @@ impl Explanation {
         self.users.iter().map(|facts| facts.user).collect()
     }
 
-    /// Explains the message for each user, given their presence on all nodes.
+    /// Explains what happened to the message for each user. `presences` holds the users' online status across all
+    /// nodes.
     pub fn recipients(&self, presences: &[Presence]) -> Vec<Recipient> {
         let presence_of = |user| presences.iter().find(|presence| presence.user == user);
         self.users.iter().map(|facts| findings::explain(&self.message, facts, presence_of(facts.user))).collect()

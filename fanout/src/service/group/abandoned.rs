@@ -27,7 +27,7 @@ impl Groups {
         Ok(())
     }
 
-    /// Those of `users` whose accounts are deleted.
+    /// Returns the users in `users` whose accounts have been deleted.
     pub(super) async fn select_deleted_users(&self, users: Vec<UserId>) -> Result<Vec<UserId>, RequestError> {
         self.core.filter_users_by_account_state(&users, |state, user| !has_live_account(state, user)).await
     }

@@ -16,7 +16,7 @@ pub struct ConfirmedPage {
     pub member_count: u32,
     /// Number of members who have confirmed reading the announcement.
     pub confirmed: u32,
-    /// The matching members, in user id order.
+    /// The members that match the query about who has confirmed the announcement, in order of user id.
     pub users: Vec<UserId>,
     /// The next page's cursor, or `None` if this is the last page.
     pub next_after: Option<UserId>,

@@ -23,7 +23,7 @@ pub struct NewLink {
     pub text: String,
     /// The link's id, as shown in the group's list of links.
     pub id: LinkId,
-    /// The seq_id of the record that created the link.
+    /// The seq_id of the record that created the group's invitation link.
     pub seq: SeqId,
 }
 

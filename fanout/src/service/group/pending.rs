@@ -16,8 +16,8 @@ use crate::service::HistoryQuery;
 use crate::service::message::unedited_history;
 use crate::{Code, RequestError};
 
-/// Number of pages of a user's system log to scan, of 500 records each by default. That log also holds the user's own
-/// contact changes, so the limit allows for two changes to each of 5,000 friends.
+/// Maximum number of pages of a user's system log to scan. A page has 500 records by default. The log also records the
+/// user's own contact changes, so the limit leaves room for two changes to each of 5,000 friends.
 const SYSTEM_LOG_PAGES_MAX: usize = 20;
 
 /// The numbers of group invitations and join requests that await a user's answer.

@@ -22,7 +22,7 @@ use crate::{Code, RequestError};
 /// Number of name reservations per Raft proposal: about 50 KiB, which is below the size limit of a log entry.
 const CLAIMS_PER_PROPOSAL: usize = 256;
 
-/// How long to keep retrying while a queue is full.
+/// How long an account import keeps retrying a command that is refused because a queue is full.
 const QUEUE_WAIT: Duration = Duration::from_secs(10);
 
 /// A pending reservation of one account name.
@@ -189,8 +189,8 @@ fn is_backpressure(result: &Result<Outcome, ProposalError>) -> bool {
     matches!(result, Err(ProposalError::QueueFull) | Ok(Outcome::Refused(sequencer::Refusal::LimitReached)))
 }
 
-/// Waits until every name reservation is confirmed and every account exists on its shard. Returns without an error on
-/// timeout, and [`check_account_created`] then checks each account.
+/// Waits until every user name reservation is confirmed and every imported account exists on its shard. A timeout is
+/// not an error here, because [`check_account_created`] checks each account afterwards.
 async fn wait_until_accounts_created(core: &Core, shard: &Shard, users: &[ClaimWithResult]) {
     let mut confirmed = 0;
     let look = |state: &StateView<'_>| {

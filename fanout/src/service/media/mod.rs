@@ -43,7 +43,7 @@ const STORE_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The media store and its retention settings.
 pub struct MediaPolicy {
-    /// The store that holds the bytes.
+    /// The storage backend that holds the contents of media files.
     pub store: Arc<dyn MediaStore>,
     /// The MIME types that may be uploaded, such as "image/png" or "image/*". Empty allows all.
     pub types: Vec<String>,
@@ -185,8 +185,8 @@ impl Media {
                 return Ok(true);
             }
         }
-        // Also check the messages that are still listed as being sent, because a message can be read before its send
-        // has been recorded in the media's row.
+        // Also check the messages that the media file's row still lists as being sent. A message can become readable
+        // before the row records that it was sent.
         for (message, _) in row.sending.iter().filter(|(message, _)| is_asked(message.conversation)) {
             if let Some(seq) = self.core.shard_of(message.conversation).place_of(*message).await?
                 && self.can_read_message_with_media(user, message.conversation, seq, media).await?

@@ -16,7 +16,8 @@ impl Conversations {
         self.propose_setting(user, conversation, PersonalChange::Mark(new)).await
     }
 
-    /// Hides all records up to and including `upto` from the user. 0 means the newest record that they may see.
+    /// Hides all records up to and including seq_id `upto` from the user. If `upto` is 0, hides everything up to the
+    /// newest record that the user may see.
     pub async fn clear(&self, user: UserId, conversation: ConversationId, upto: SeqId) -> Result<(), RequestError> {
         let shard = self.core.shard_of(conversation);
         let head = |state: &StateView<'_>| {

@@ -60,8 +60,8 @@ pub struct HistoryPage {
 /// Default number of records per page.
 const PAGE_RECORDS_DEFAULT: usize = 50;
 
-/// Target size of a history page: a quarter of the largest frame a client accepts, so that the frame still has room for
-/// the last record, which may exceed the target.
+/// The target size of a history page. It is a quarter of the largest frame that a client accepts, because the page's
+/// last record may take it over the target and must still fit in the frame.
 const PAGE_BYTES: usize = 256 << 10;
 
 /// The message service.
@@ -199,8 +199,8 @@ pub(super) fn check_server_built_message(limits: &Limits, sender: UserId, messag
     }
 }
 
-/// Validates the number of messages in a request. Call it before assigning the messages their positions in the
-/// connection's send pipeline.
+/// Checks the number of messages in a send request against the limit. Call it before the messages are assigned their
+/// positions in the connection's send order.
 pub fn check_count(limits: &Limits, messages: usize) -> Option<RequestError> {
     let most = limits.batch_messages;
     match messages as u64 {
@@ -235,8 +235,8 @@ fn visible_query_range(
     let bad = |what: &str| Err(RequestError::new(Code::BadRange, what));
     match () {
         () if low > high_or_head => bad("the history range is reversed: its start is past its end"),
-        // The limit on a range's width does not apply to an open-ended range, because reading such a range costs no
-        // more than one page.
+        // The limit on the number of seq_ids in a requested range does not apply if the range is open-ended, because
+        // reading such a range costs no more than one page.
         () if query.to != SeqId(0) && high != SeqId(0) && high.0 - low.0 > span_max => {
             bad("the history range is too wide")
         }

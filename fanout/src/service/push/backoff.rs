@@ -58,7 +58,8 @@ impl Backoff {
         self.providers.remove(provider).is_some_and(|failures| failures.has_paused)
     }
 
-    /// Records a "retry later" response that concerns only this device.
+    /// Pauses push notifications to one device, after the provider has sent a "retry later" response that concerns only
+    /// that device.
     pub fn pause_device(&mut self, provider: &str, token: &str, after: Duration, now: TimeMs) {
         if now >= self.next_cleanup {
             self.devices.retain(|_, until| *until > now);

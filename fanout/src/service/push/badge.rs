@@ -64,7 +64,8 @@ impl Badges {
     }
 
     /// Records the badge (the unread count on the app icon) that was sent to a user's phones. `looked` is the time at
-    /// which it was recounted, or `None` if it was sent with the notification of a message.
+    /// which the unread messages were recounted for it, or `None` if the badge was sent as part of a new message's
+    /// notification.
     pub fn record_badge_sent(&mut self, user: UserId, badge: u32, looked: Option<TimeMs>) {
         if badge == 0 {
             self.shown.remove(&user);

@@ -26,7 +26,8 @@ use crate::{Extras, Limits, RequestError};
 pub(super) const NOTIFICATION_TTL_SECS: u32 = 7 * 24 * 3600;
 /// How much longer than the idle timeout it can take to notice that a connection has gone silent.
 const IDLE_DETECTION_SLACK_MS: u64 = 10_000;
-/// How many of the newest messages covered by a pending notification are searched for a message to show in it.
+/// A pending push notification can cover many messages. At most this many of the newest ones are searched for a message
+/// to display in the notification.
 const SEARCHED_MESSAGES_MAX: u64 = 32;
 
 /// Decides whether and how to send each pending push notification. Holds the services that this requires.
@@ -60,7 +61,7 @@ struct ConversationView {
 struct Message {
     /// The message's record, with the content of its latest edit.
     record: Record,
-    /// Whether this message, or an earlier one that the user was not notified of, mentions the user.
+    /// Whether the user is mentioned in this message, or in an earlier message for which they got no push notification.
     is_mention: bool,
 }
 

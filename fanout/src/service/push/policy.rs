@@ -8,7 +8,7 @@ use sequencer::state::{News, SYSTEM_USER, SignalBody};
 use crate::tail::PresenceStatus;
 use crate::{Extras, extras};
 
-/// The facts from the log that decide whether one member is notified of one message.
+/// The facts, taken from the log, that decide whether one member gets a push notification for one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Member {
     /// Whether the member sent the message.

@@ -20,7 +20,7 @@ pub(super) const NOTIFICATION_INTERVAL_MIN_MS: u64 = 3000;
 /// The key of a queue entry: a user and a conversation.
 pub(crate) type QueueKey = (UserId, ConversationId);
 
-/// A pending notification, covering one or more messages.
+/// A push notification that is waiting to be sent. It covers one or more messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PendingPush {
     /// The user to notify, and the conversation that the notification is about.

@@ -161,7 +161,7 @@ struct LeaderPushWorker<'a> {
     reader: LogReader,
     read: LogIndex,
     queue: Queue,
-    /// The members who were sent a push notification, and for whom this is not yet recorded in the log.
+    /// The members who were sent a push notification that has not been recorded in the shard's log yet.
     woken: Vec<Woken>,
     in_flight: FuturesUnordered<BoxFuture<'a, (super::queue::QueueKey, PushResult)>>,
 }

@@ -1,4 +1,4 @@
-//! The columns of the operation table: each operation's metadata.
+//! The types of the metadata that the table of protocol operations lists for each operation.
 
 use skein_model::Code;
 
@@ -26,7 +26,7 @@ impl Who {
         }
     }
 
-    /// The error codes returned to a caller who is not allowed.
+    /// The error codes returned to a caller who is not allowed to request the operation.
     pub fn refuses(self) -> &'static [Code] {
         match self {
             Who::Anybody => &[],
@@ -75,8 +75,9 @@ pub struct About {
     pub who: Who,
     /// The operation's side effects.
     pub effect: Effect,
-    /// The operation's error codes in addition to [`ANY_REFUSES`] and [`Who::refuses`], in ascending order. Includes
-    /// the codes for individual items of a batch.
+    /// The error codes that this operation can return, besides those in [`ANY_REFUSES`] (possible for any operation)
+    /// and [`Who::refuses`] (for callers without permission), in ascending order. Includes the codes for individual
+    /// items of a batch.
     pub refuses: &'static [Code],
     /// The names of the limits that a request can hit. Frame and connection limits apply to every request as well.
     pub limits: &'static [&'static str],

@@ -1,4 +1,5 @@
-//! Message ids: UUIDv7s based on the server's clock, so a wrong local clock never causes a `clock_skew` error.
+//! Generates message ids. They are UUIDv7s based on the server's clock, so a wrong local clock never causes a
+//! `clock_skew` error.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

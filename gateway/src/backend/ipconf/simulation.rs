@@ -26,7 +26,7 @@ struct Simulation {
     /// The share of the clients that prefer the zone of the first three gateways.
     share_in_zone: f64,
     current: Snapshot,
-    /// The state at the end of each past second.
+    /// A snapshot of the simulation's state at the end of each elapsed second.
     history: Vec<Snapshot>,
 }
 
@@ -72,8 +72,8 @@ impl Simulation {
         total
     }
 
-    /// The running gateways and their reports. A dead gateway that is still listed is left out, because a client that
-    /// fails to reach it takes the next one.
+    /// Returns the running gateways and their last reports. A gateway that has died but is still listed is omitted,
+    /// because a client that fails to reach it simply tries the next gateway.
     fn running_gateways_and_last_reports(&mut self) -> (Vec<usize>, Vec<Candidate>) {
         let reported = (0..GATEWAYS).filter(|gateway| self.current[*gateway].is_some()).filter_map(|gateway| {
             let second = self.history.len() - self.random.random_range(2..=5);

@@ -72,7 +72,7 @@ pub(crate) struct CoreLink {
     receipts: Arc<RequestStream>,
     /// Cancelled when one of the streams ends.
     broken: CancellationToken,
-    /// The shard leaders that the core last reported.
+    /// Which node leads the shard of each range of hash buckets, as last reported by the core node.
     leads: Mutex<Option<Arc<BucketRangeLeaders>>>,
     /// The cluster's core nodes, as the core last reported them.
     cores: Mutex<Vec<CoreAddress>>,
@@ -437,7 +437,7 @@ impl CoreLink {
         }
     }
 
-    /// Handles one live update. Returns `false` if the core is shutting down.
+    /// Handles one live update from the core node. Returns `false` if that node is shutting down.
     fn handle_update(
         &self,
         news: proto::News,

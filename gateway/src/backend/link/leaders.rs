@@ -13,7 +13,8 @@ pub(crate) struct BucketRangeLeaders {
     /// The first bucket of each range of hash buckets (conversations are hashed into buckets). The list is ascending
     /// and starts at 0.
     begins: Vec<u16>,
-    /// For each range in `begins`, the node that leads the shard that owns the range.
+    /// The leader node for each range of hash buckets in `begins`, that is, the leader of the shard that owns the
+    /// range.
     nodes: Vec<Option<NodeId>>,
 }
 

@@ -28,8 +28,8 @@ impl CoreLink {
     }
 }
 
-/// The core node's handler for the `Listings` call, in which a gateway sends its own listing and receives all known
-/// ones.
+/// The core node's handler for the `Listings` call. In that call, a gateway sends its own listing (a report of its
+/// addresses and load) and receives the listings of all known gateways.
 pub(super) struct ListingsMethod(pub(super) Arc<GatewayDirectory>);
 
 impl UnaryService<proto::Listing> for ListingsMethod {

@@ -129,8 +129,8 @@ impl LiveQueue {
 
     async fn next(&self, progress: &mut ProgressUpdates) -> proto::Told {
         loop {
-            // It is safe to queue a progress update now. The log entries that it covers were dispatched earlier, so
-            // they are already ahead of it in the queue.
+            // It is safe to queue an update of the shards' delivery progress now. The log entries that the update
+            // covers were dispatched earlier, so they are already ahead of it in the queue.
             progress.poll_changes().into_iter().for_each(|what| self.push(what));
             let news = self.queue.lock().next_batch();
             if !news.is_empty() {

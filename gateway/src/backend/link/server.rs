@@ -122,7 +122,8 @@ impl LinkServer {
         }
     }
 
-    /// Tells every gateway to move to another core, answers outstanding requests for at most `limit`, and then stops.
+    /// Tells every gateway to move to another core node, keeps answering outstanding requests for at most the duration
+    /// `limit`, and then stops.
     pub(crate) async fn drain(&self, limit: Duration) {
         self.served.is_stopping.store(true, Ordering::SeqCst);
         self.ask_to_reconnect();

@@ -42,8 +42,8 @@ impl SubscriberEncoder {
         *self = SubscriberEncoder { begins_anew: true, ..SubscriberEncoder::default() };
     }
 
-    /// For each record of a large group in this entry, adds the changes to the group's subscriber list since the list
-    /// was last sent.
+    /// For each record in this log entry that belongs to a large group, adds to `entry` the changes made to the group's
+    /// subscriber list since that list was last sent to the gateway.
     pub(super) fn encode(&mut self, entry: &mut Entry, crowds: &[(Range<u32>, Arc<LargeGroupSubscribers>)]) {
         if crowds.is_empty() {
             return;

@@ -25,8 +25,9 @@ impl KnownCores {
         }
     }
 
-    /// All addresses in the order in which to try them: the cluster's current nodes, then the other seeds, and last the
-    /// core that was just left. Each group is shuffled, so that gateways spread across the nodes.
+    /// Returns all core node addresses in the order in which to try them: first the cluster's current nodes, then the
+    /// other configured seed addresses, and last `left`, the node from which this gateway has just disconnected. Each
+    /// group is shuffled, so that gateways spread across the nodes.
     pub(super) fn candidates(&self, left: Option<&CoreAddress>) -> Vec<CoreAddress> {
         let is_same = |one: &CoreAddress, other: &CoreAddress| one.to_string() == other.to_string();
         let mut all = self.published.clone();

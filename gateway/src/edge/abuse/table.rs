@@ -1,4 +1,4 @@
-//! A bounded table of limiter state.
+//! A size-limited table that holds the rate limiter state of each IP address or user.
 //!
 //! Invariants:
 //!

@@ -21,7 +21,7 @@ use crate::wire::frame::Header;
 use crate::wire::operation::Operation;
 use crate::wire::proto;
 
-/// A connection that asks to renew its token.
+/// The state needed to answer a connection's request to renew its token.
 pub(super) struct Renewal {
     pub(super) gateway: Arc<Gateway>,
     pub(super) connection: Arc<Connection>,
@@ -31,7 +31,7 @@ pub(super) struct Renewal {
 }
 
 impl Renewal {
-    /// Answers the request. Returns the new token's claims if the connection now uses that token.
+    /// Answers a token renewal request. Returns the new token's claims if the connection now uses that token.
     pub(super) async fn answer(self, header: Header, body: Bytes) -> Option<Claims> {
         let in_flight = self.connection.begin(body.len());
         match self.replace_token(body).await {

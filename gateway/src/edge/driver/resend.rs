@@ -69,7 +69,8 @@ struct UnansweredSendRequest<T> {
     missing: usize,
 }
 
-/// Identifies a message by its request and its position in it. Sorts in send order.
+/// Identifies a message by the number of its send request and its position within that request. These pairs sort in
+/// send order.
 type MessageIndex = (u64, usize);
 
 #[derive(Default)]
@@ -101,7 +102,8 @@ pub(super) struct Batch {
     pub(super) messages: Vec<Outgoing>,
 }
 
-/// Identifies a scheduled resend of one conversation's waiting messages.
+/// Identifies a scheduled retry, in which the gateway resends the messages that are waiting to be sent in one
+/// conversation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ScheduledResend {
     conversation: ConversationId,

@@ -120,7 +120,7 @@ impl HttpConnection {
         serving.await.map_err(io::Error::other)
     }
 
-    /// Restarts the connection's timeout, and adds what handlers need to know about the connection to the request.
+    /// Restarts the connection's timeout, and attaches to the request the connection details that the handlers need.
     fn begin_request(&self, request: Request<Incoming>) -> Request {
         self.deadline.extend();
         let mut request = request.map(Body::new);

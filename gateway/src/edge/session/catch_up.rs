@@ -22,8 +22,9 @@ use crate::edge::connection::{Connection, SignedIn};
 /// Number of shards caught up concurrently. Each response occupies memory until it is queued, but one slow shard must
 /// not delay all the others.
 const SHARD_CONCURRENCY: usize = 2;
-/// How long catch-up waits for a client to drain its output queue to half full. After that, catch-up pauses in favour
-/// of other connections, and resumes once the client has read enough.
+/// How long the delivery of missed records (catch-up) waits for a client to read until its output queue is only half
+/// full. After that, this client's catch-up pauses in favour of other connections, and resumes once the client has read
+/// enough.
 const QUEUE_ROOM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Retry delay for a shard that does not respond or is lagging.
 const RETRY_AFTER: Duration = Duration::from_millis(200);

@@ -1,4 +1,4 @@
-//! A node's access layer: all client connections and the state that serves them.
+//! The gateway, a node's client-facing layer: all client connections and the state needed to serve them.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};

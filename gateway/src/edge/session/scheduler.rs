@@ -41,8 +41,8 @@ struct PendingEntry {
     spans: Vec<RecordSpan>,
     deferrable: Vec<bool>,
     pairs: Vec<(ConnectionId, u32)>,
-    /// Whether each connection has received this log entry. A connection's flag has the same index as its first element
-    /// in `pairs`.
+    /// For each recipient connection, whether it has received this log entry. The flag is at the index of the
+    /// connection's first (connection, record) pair in `pairs`.
     is_given: Vec<bool>,
     /// The index in `pairs` before which every (connection, record) pair has been delivered.
     next: usize,

@@ -54,7 +54,8 @@ impl Wakeups {
         }
     }
 
-    /// Wakes a connection that has new output, or remembers to wake it later, depending on the urgency `due`.
+    /// Wakes the I/O task of a connection that has new output. Depending on the urgency `due`, it is either woken now
+    /// or recorded to be woken later.
     pub(super) fn wake_or_defer(&mut self, connection: &Arc<Connection>, due: Urgency) {
         match due {
             Urgency::Never => {}

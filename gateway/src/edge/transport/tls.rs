@@ -18,7 +18,7 @@ use tokio_rustls::{Accept, LazyConfigAcceptor, StartHandshake};
 
 use crate::auth::Throttle;
 
-/// State shared by all TLS handshakes.
+/// Accepts TLS connections, and holds the state that all handshakes share.
 pub(crate) struct ThrottledTlsAcceptor {
     config: Arc<ServerConfig>,
     signing: Throttle,
@@ -50,9 +50,9 @@ impl ThrottledTlsAcceptor {
         timeout(within, answer).await?
     }
 
-    /// Does the CPU-intensive part of the handshake (key exchange and signing). For the few clients that must resend
-    /// their ClientHello with other key shares, that work happens later. A client that disconnected while it waited is
-    /// skipped, because it has already reconnected and is queued again.
+    /// Does the CPU-intensive part of the TLS handshake (key exchange and signing). For the few clients that must
+    /// resend their ClientHello with other key shares, that work happens later. A client that disconnected while
+    /// waiting for its turn is skipped, because it has already reconnected and is in the queue again.
     fn respond_to_client_hello(&self, hello: StartHandshake<TcpStream>) -> io::Result<Accept<TcpStream>> {
         let said_more = hello.io.peek(&mut [0]).now_or_never();
         match said_more.transpose()? {

@@ -97,7 +97,7 @@ impl JsonRequests {
         Poll::Ready(SMALL_FRAME_BYTES)
     }
 
-    /// Appends to the unfinished message.
+    /// Appends `text` to the WebSocket message that is still being received.
     pub(super) fn append_text(&mut self, connection: &Connection, text: &[u8]) -> Result<(), Violation> {
         if connection.identity().is_none() && self.text.len() + text.len() > PRE_HELLO_MESSAGE_BYTES_MAX {
             let reason =

@@ -44,7 +44,7 @@ pub(super) struct FrameStream<S> {
     owes_pong: bool,
     /// Bytes of input that yielded no protocol frames, and are not yet charged to the rate limits.
     overhead_bytes: usize,
-    /// Present while a rate limit pauses reading.
+    /// The timer that ends a pause in reading, set while the client is over a rate limit.
     pause: Option<Pin<Box<Sleep>>>,
 }
 

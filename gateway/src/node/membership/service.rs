@@ -103,7 +103,8 @@ async fn run_membership_maintenance_loop(components: Weak<Components>, node: Nod
     }
 }
 
-/// Deletes the metadata that removed nodes had published. The leader of the shard that stores it does this.
+/// Deletes the cluster metadata that removed nodes had published about themselves. Only the leader of the shard that
+/// stores the metadata does this.
 async fn forget_removed_nodes(sequencer: &Sequencer, map: &ClusterMap) {
     if !sequencer.shards().first().is_some_and(|shard| shard.leads()) {
         return;

@@ -91,7 +91,7 @@ impl GroupEdited {
 pub struct GroupSet {
     /// The group's name, whose length has been validated.
     pub name: Option<String>,
-    /// A reference to a picture, interpreted by the application.
+    /// A reference to the group's picture. Only the client application interprets it.
     pub avatar: Option<String>,
     /// The group's description.
     pub description: Option<String>,
@@ -115,7 +115,7 @@ pub enum Joining {
     /// Only invited users can join.
     #[default]
     Invited,
-    /// Users can also request to join, subject to an admin's approval.
+    /// Users can also ask to join the group. An admin must approve each request.
     Requested,
     /// Anyone can join.
     Open,

@@ -47,7 +47,7 @@ pub(crate) enum CatchUpRequest {
         segment: Identity,
         /// The byte offset of the chunk in the segment file.
         at: u64,
-        /// The chunk, which is never empty.
+        /// A chunk of the segment file's bytes. It is never empty.
         bytes: Bytes,
     },
 }
@@ -55,7 +55,7 @@ pub(crate) enum CatchUpRequest {
 /// The replica's response to a catch-up message, which states what the leader should send next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CatchUpResponse {
-    /// The replica is busy. The leader should repeat the offer soon.
+    /// The replica is busy. The leader should offer its segment files again soon.
     Time,
     /// The lagging replica asks the leader for a chunk of a segment file.
     Piece {
@@ -64,8 +64,8 @@ pub(crate) enum CatchUpResponse {
         /// The byte offset in the segment file at which the requested chunk starts.
         at: u64,
     },
-    /// The leader should send nothing more. The replica either has everything, or has seen a Raft vote that supersedes
-    /// this leader's.
+    /// The leader should stop sending catch-up data. Either the replica already has all of it, or the replica has seen
+    /// a Raft vote that supersedes this leader's.
     Nothing {
         /// The replica's vote.
         vote: RaftVote,

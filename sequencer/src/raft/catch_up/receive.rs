@@ -94,8 +94,8 @@ impl SegmentReceiver {
                 // again.
                 Some(Some((sent, answer))) => _ = answer.send(self.handle_request(sent).await),
                 Some(None) => return,
-                // The replica is applying log entries again, so another leader still had the entries that it lacked.
-                // The received segment files are no longer needed.
+                // The replica is applying log entries again, which means that another leader could still send it the
+                // entries that it lacked. The segment files received for catch-up are therefore no longer needed.
                 None if self.core.applied() > applied => {
                     if let Err(error) = self.discard_transfer().await {
                         tracing::warn!(shard = self.core.shard().0, %error, "cannot delete unneeded segment files");

@@ -31,7 +31,7 @@ const STARTUP_POLLS_MAX: usize = 25;
 /// A peer that has not responded for this long counts as down. This is ten polling intervals, because a busy machine
 /// responds late.
 const PEER_DOWN_AFTER: Duration = Duration::from_secs(10);
-/// Timeout for a poll. A slower response is too imprecise to use.
+/// Timeout for asking a peer for its clock's time. A slower response would give too imprecise a reading.
 const POLL_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// A node's clock, clamped to stay close to the cluster's median.

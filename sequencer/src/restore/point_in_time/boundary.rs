@@ -13,8 +13,8 @@ use super::{EntryRun, entry_summary};
 use crate::Error;
 use crate::state::{InboxRow, OwnRow, ShardState};
 
-/// For each (target, source) pair of shards, the sequence number of the last cross-shard effect that the target is
-/// allowed to have applied.
+/// For each (target, source) pair of shards, the sequence number of the last effect (a message from the source shard to
+/// the target shard) that the restored target may have applied.
 pub(super) type MaxEffectSeqByShardPair = BTreeMap<(ShardId, ShardId), u64>;
 
 /// The starting point for restoring a shard: the state in its backed-up segments, without any later log entry. It has
@@ -32,8 +32,8 @@ pub(super) struct RestoreBoundary {
     pub(super) last: LogIndex,
     /// The log time at entry `last`.
     pub(super) time: TimeMs,
-    /// Whether the restore stops before the target time. That happens when the next entry applies a cross-shard message
-    /// that the restored sending shard has not sent.
+    /// Whether the shard is restored to a point earlier than the target time. That happens when its next log entry
+    /// would apply a message from another shard that, as restored, has not sent that message.
     pub(super) is_lower: bool,
     inboxes: BTreeMap<ShardId, InboxRow>,
 }

@@ -93,7 +93,7 @@ pub fn replay_to<'a, E: From<Error>>(
     Err(Error::Rows { shard: bases[0].shard(), what }.into())
 }
 
-/// Resets each shard to its backed-up manifest, and finds the last log entry to restore for it.
+/// Resets each shard to the manifest in the backup, and finds the last log entry that must be restored for that shard.
 fn find_restore_boundaries<'a, E: From<Error>>(
     disk: &Arc<dyn Disk>,
     bases: &[Manifest],
@@ -151,9 +151,9 @@ fn tighten_effect_limits(
         for (from, of) in emitted {
             let last = of.last.get(target).copied().unwrap_or(0);
             if cut.last_effect_applied_from(*from, of.incarnation) > last {
-                // If the limit was already `last`, lowering it did not help: the backed-up segments themselves contain
-                // later cross-shard messages, so the restore point cannot move earlier. `causality::repair` handles
-                // that case.
+                // Count this as progress only if the limit changed. If it was already `last`, the backed-up segments
+                // themselves contain later cross-shard messages, so the restore point cannot move earlier.
+                // `causality::repair` handles that case.
                 is_any |= limits.insert((*target, *from), last) != Some(last);
             }
         }

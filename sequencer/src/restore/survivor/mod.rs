@@ -55,7 +55,8 @@ pub struct SurvivorReport {
 pub struct LogEnd {
     /// The shard.
     pub shard: ShardId,
-    /// The last entry. Of two logs, the one with the higher term is newer, and in the same term the longer one.
+    /// The id of the log's last entry. Of two logs, the newer is the one whose last entry has the higher term or, if
+    /// the terms are equal, the higher index.
     pub last: LogId,
     /// The shard's log time (the latest timestamp in its log) as of the last entry.
     pub time: TimeMs,
@@ -133,8 +134,8 @@ fn apply_journal(replica: &mut ReplayedShard, journal: &Journal, shard: ShardId)
     let end: LogIndex = journal.last_index(shard).next();
     while replica.last().index.next() < end {
         let entries = journal.read(shard, replica.last().index.next()..end, REPLAY_BATCH_BYTES)?;
-        // Stop at entries of an older term. They are stale leftovers from before this replica installed another
-        // replica's segments.
+        // Stop at entries whose Raft term is older than that of the replica's last entry. They were left in the journal
+        // before this replica installed another replica's segments, and are stale.
         if entries.first().is_none_or(|first| first.id.term < replica.last().term) {
             break;
         }

@@ -143,7 +143,7 @@ impl Person {
     /// for friends.
     pub const INVITED_MAX: usize = 1_000;
 
-    /// Whether `peer` may write to this user.
+    /// Whether `peer` may send messages to this user.
     pub fn admits(&self, peer: UserId) -> bool {
         let may = match self.policy {
             WhoMayWrite::Everyone => true,

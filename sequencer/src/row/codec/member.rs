@@ -202,7 +202,8 @@ fn put_settings_parts(out: &mut impl Sink, row: &PersonalRow) {
     }
 }
 
-/// Reads one part written by [`put_settings_parts`], after its tag.
+/// Reads one optional part of a member's settings, as written by [`put_settings_parts`]. The part's tag has already
+/// been read, and is passed as `part`.
 fn read_settings_part(part: u8, f: &mut Fields<'_>, row: &mut PersonalRow) -> Result<(), Malformed> {
     match part {
         PART_DRAFT => row.draft = Some(read_draft(f)?),

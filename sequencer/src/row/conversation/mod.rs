@@ -44,8 +44,8 @@ impl ConversationRow {
 /// the user with the lower id (that user's home shard), and bit 1 by the other user's home shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct DirectRow {
-    /// One bit for each of the two shards that store the users' accounts. It is set once that shard has reported who
-    /// may send.
+    /// Two flag bits, one for each user of the 1:1 conversation. A user's bit is set once the shard that stores their
+    /// account has reported who may send.
     pub heard: u8,
     /// Whether each of the 1:1 conversation's two users exists. There is one bit per user, set once the shard that
     /// holds the user's account has reported that the user exists.

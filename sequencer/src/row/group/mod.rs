@@ -45,7 +45,7 @@ pub struct GroupSettings {
     pub announced: SeqId,
     /// The number of members who have confirmed reading the announcement.
     pub confirmed: u32,
-    /// The end of the group-wide mute. Until then, only the owner and admins may post.
+    /// The time at which the group-wide mute ends. Until then, only the owner and admins may post.
     pub muted_until: TimeMs,
     /// Individually muted members.
     pub silenced: Vec<Silenced>,

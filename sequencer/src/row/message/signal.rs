@@ -1,4 +1,4 @@
-//! The kinds and bodies of system log records.
+//! The record kinds and record bodies in a system log, the per-user log of notifications such as friend requests.
 
 use bytes::Bytes;
 use logstore::RecordKind;

@@ -14,7 +14,7 @@ use crate::Refusal;
 pub struct Erasure {
     /// The messages' sender.
     pub user: UserId,
-    /// The entry that requested the erasure. Later messages are kept.
+    /// The index of the log entry that requested the erasure. Messages in later entries are kept.
     pub upto: LogIndex,
     /// The log time at which the erasure was requested.
     pub asked: TimeMs,

@@ -47,8 +47,8 @@ pub struct OutboxHead {
 }
 
 impl OutboxHead {
-    /// An outbox is stored in segment files as pages. This is the number of effects (messages to another shard) per
-    /// page.
+    /// The number of effects (messages to another shard) per outbox page. A shard's outbox, its queue of outgoing
+    /// effects, is stored in segment files as pages of this size.
     pub(crate) const PAGE_LEN: u64 = 64;
 
     /// The numbers of the outbox pages that hold undelivered effects (cross-shard messages).

@@ -10,7 +10,8 @@ use crate::raft::types::{Payload, RaftEntry, RaftPayload, RaftVote, VoteRequest,
 use crate::rpc::{JoinRequest, Register};
 use crate::{Command, Outcome};
 
-/// Decodes one kind of message and encodes it again. `None` if the bytes are refused.
+/// A function that decodes one kind of RPC message and encodes it again. It returns `None` if the decoder rejects the
+/// bytes.
 pub type Recode = fn(&Bytes) -> Option<Bytes>;
 
 /// One decode-and-re-encode function for each kind of message that nodes exchange.

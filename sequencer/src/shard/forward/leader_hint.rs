@@ -7,7 +7,7 @@
 use logstore::id::NodeId;
 use parking_lot::Mutex;
 
-/// The latest redirect to the leader that another node returned.
+/// The shard's presumed leader, according to the latest redirect that another node returned.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct LeaderHint(Mutex<Option<PresumedLeader>>);
 
@@ -20,7 +20,7 @@ pub(in crate::shard) struct PresumedLeader {
 }
 
 impl LeaderHint {
-    /// Returns the node to forward proposals to, given the leader known to the local Raft group.
+    /// Returns the node to forward proposals to. `known` is the leader according to the local Raft replica.
     pub(in crate::shard) fn node_to_ask(&self, known: NodeId) -> PresumedLeader {
         let named = self.0.lock().filter(|named| named.known == known);
         named.unwrap_or(PresumedLeader { node: known, known })

@@ -62,8 +62,8 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a proposal of a connection's ordered sends may wait on a leader that cannot reach a majority. After that,
 /// the proposal is refused. A newly elected leader hears from its followers sooner than this.
 const NO_QUORUM_TIMEOUT: Duration = Duration::from_millis(500);
-/// Maximum number of linearizable reads that may wait for one Raft read index. The limit is higher than the number of
-/// connections that a node has on one shard.
+/// Maximum number of linearizable reads that may wait for one Raft read index. It is set higher than the number of
+/// client connections that a node has subscribed to one shard.
 const PENDING_READS_MAX: usize = 1 << 17;
 /// Grace period for in-flight proposals when the forwarder closes.
 const CLOSE_GRACE_PERIOD: Duration = Duration::from_secs(1);
@@ -135,7 +135,8 @@ enum AcceptedRequest {
     /// A proposal that was already handed to the proposer. The first field is its number of commands.
     Proposal(usize, oneshot::Receiver<ProposalResult>, WaitingRequestGuard),
     Read(WaitingRequestGuard),
-    /// A request that expects this many results, refused because too many are waiting for a stalled shard.
+    /// A forwarded request that was refused because too many other requests are waiting for a stalled shard. The field
+    /// is the number of results that the caller expects in the response.
     Refused(usize),
 }
 
@@ -333,8 +334,9 @@ impl Forwarder {
             return;
         }
         if let Some(to) = self.remote_leader() {
-            // Tell the leader that the connection has closed. This is best effort: if the leader is not told, it drops
-            // the connection's send order state when the table of such states fills up.
+            // Tell the leader that the client connection has closed. This is best effort: the leader tracks the order
+            // of each connection's sends in a table, and if it is not told, it drops this connection's entry when the
+            // table fills up.
             let told = self.transport.propose(self.leader_replica(to), Forwarded::Closed(connection).encode());
             runtime::spawn(async move { drop(runtime::within(RESPONSE_TIMEOUT, told).await) });
         }

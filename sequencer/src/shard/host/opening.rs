@@ -35,8 +35,8 @@ use crate::shard::sealing::{self, BuildPermits, CompactionPolicy, RestoredShard,
 use crate::shard::{Sequencer, SequencerOptions, Shard};
 use crate::{Clock, Command, Error, Outcome, Result, runtime};
 
-/// The redb page cache of a shard's state store is sized as the shard's row cache divided by this number. The page
-/// cache holds mostly interior B-tree pages.
+/// The ratio of the size of a shard's row cache to the size of the redb page cache of its state store. The page cache
+/// holds mostly interior B-tree pages.
 const ROW_CACHE_TO_PAGE_CACHE_RATIO: usize = 8;
 
 /// While startup waits for one shard, it checks at this interval whether other shards have recovered.
@@ -307,8 +307,8 @@ impl ShardOpener {
         recovered.shards.push(shard);
     }
 
-    /// Starts one shard. The peers are asked about lost entries on the caller's task, not on a spawned one, so that the
-    /// wait for them is cancelled if startup is abandoned.
+    /// Starts one shard. Startup asks the peers whether this replica has lost log entries. That happens on the caller's
+    /// task, not on a spawned one, so that the wait for the peers is cancelled if startup is abandoned.
     async fn start_shard(self: &Arc<Self>, id: ShardId) -> Result<StartedShard> {
         if !self.is_new {
             self.startup.set_stage(id, StartupStage::AskingPeers);

@@ -111,7 +111,8 @@ impl RecoveryModeShardOpener {
         })
     }
 
-    /// The last entry that may be applied. On a standalone node, every stored entry is committed.
+    /// Returns the index of the shard's last log entry that is known to be committed, and so may be applied. On a
+    /// standalone node, every stored entry is committed.
     fn last_committed_index(&self, id: ShardId, is_alone: bool) -> LogIndex {
         let log = self.journal.shard_log(id);
         let last = if is_alone { log.last } else { log.committed };

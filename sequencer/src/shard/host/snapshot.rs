@@ -109,7 +109,8 @@ impl Snapshotter {
         Snapshotter { node, shards, gate, transport, one_at_a_time: tokio::sync::Mutex::default() }
     }
 
-    /// Makes one snapshot attempt: commits on each shard a `Seal` command, which moves its entries to a segment file.
+    /// Makes one attempt to take a snapshot, by committing a `Seal` command on each shard. That command moves the
+    /// shard's log entries to a segment file.
     async fn seal_all(&self, every_shard: bool) -> Result<Vec<ShardSnapshot>> {
         let _one_at_a_time = self.one_at_a_time.lock().await;
         // Let lagging replicas catch up before message delivery between shards is paused for the snapshot. The pause is

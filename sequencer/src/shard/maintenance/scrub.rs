@@ -25,7 +25,7 @@ use crate::shard::sealing::{RateLimiter, rewrite_manifest_if_corrupt};
 /// not start at once, because a node is busy catching up at first. It does not wait a whole interval, because a node
 /// that restarts often would then never be scrubbed.
 const FIRST_SCRUB_DELAY: Duration = Duration::from_secs(600);
-/// The rate limit until one is configured.
+/// The scrub's read rate limit, in bytes per second, until another limit is configured.
 const BYTES_PER_SECOND_DEFAULT: u64 = 16 << 20;
 /// The longest time that an idle scrubber (the task that verifies stored files) sleeps before it checks whether the
 /// node still exists.

@@ -43,8 +43,8 @@ const DEDUP_WINDOW_BURST_THRESHOLD_BYTES: u64 = 160 << 10;
 const BURST_CLEANUP_TURNOVERS: u32 = 4;
 /// The retry delay after a proposal was refused.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// How long no message must have been refused for lack of memory before the end of the refusals is logged. The delay is
-/// needed because, at the memory limit, refusals start and stop many times a second.
+/// The node logs that it has stopped refusing messages for lack of memory only after this long without such a refusal.
+/// The delay is needed because, at the memory limit, refusals start and stop many times a second.
 const REFUSALS_END_AFTER: Duration = Duration::from_secs(5);
 
 /// Enforces the memory budget of one node.
@@ -73,7 +73,8 @@ struct GovernedShard {
     /// The shard's applied log index at the time when old entries were last evicted from its buffer of applied entries.
     aged_upto: LogIndex,
     is_proposing: bool,
-    /// After a burst of traffic, the governor keeps working to free the shard's memory until this time.
+    /// The time until which the memory governor (the task that enforces the memory budget) keeps freeing the shard's
+    /// memory after a burst of traffic.
     burst_cleanup_ends_at: Instant,
 }
 

@@ -29,7 +29,7 @@ impl RecentMemoryGrowth {
         self.resident.observe(resident_bytes, elapsed);
     }
 
-    /// The additional bytes that will soon be in use if the load continues.
+    /// Estimates how many more bytes of memory will soon be in use if the current load continues.
     pub(super) fn expected_bytes(&self) -> u64 {
         (self.dedup.recent * DEDUP_GROWTH_PERIODS).max(self.resident.recent * RESIDENT_GROWTH_PERIODS)
     }

@@ -36,8 +36,8 @@ pub struct MemoryBudget {
     pub shared_bytes: u64,
     /// When the process's resident memory exceeds this many bytes, the caches are shrunk further.
     pub resident_bytes_max: u64,
-    /// The resident size at which the limit on messages held in memory is at its lowest. As the resident size grows
-    /// from `resident_bytes_max` towards this value, new messages are refused sooner and sooner.
+    /// The process's resident memory size at which it accepts the fewest messages into memory. As the resident size
+    /// grows from `resident_bytes_max` towards this value, the threshold for refusing new messages keeps falling.
     pub resident_bytes_critical: u64,
     /// Reads the resident size of the process.
     pub resident_bytes: fn() -> Option<u64>,
@@ -50,9 +50,9 @@ pub struct MemoryBudget {
     /// Whether entries are routinely written to segment files early to save memory. If false, that happens only when
     /// messages would otherwise soon be refused.
     pub seals_early: bool,
-    /// How long a shard's entries stay in the journal before they are written to a segment file, if they hold many
-    /// records. It also bounds the buffer of recently applied entries: an entry is evicted when its age is between half
-    /// this duration and all of it.
+    /// How long a shard's log entries stay in the journal before they are written to a segment file, provided that they
+    /// hold many records. This duration also limits the age of entries in the buffer of recently applied entries: each
+    /// is evicted at an age between half the duration and the full duration.
     pub turnover: Duration,
 }
 
@@ -100,7 +100,7 @@ pub struct MemoryUsage {
     pub journal_index: u64,
     /// Bytes used by the journal's cache of recent entries.
     pub journal_cache: u64,
-    /// The in-memory buffers in which the shards keep their recently applied log entries, in total.
+    /// The total size, across all shards, of the in-memory buffers that hold recently applied log entries.
     pub tails: u64,
     /// The cache of blocks read from segment files.
     pub block_cache: u64,

@@ -22,8 +22,8 @@ const TAIL_BYTES_MIN: u64 = 256 << 10;
 /// Minimum cache size. It lets the journal cache hold the entries that are about to be replicated or applied, and the
 /// block cache hold the blocks of a few reads.
 const CACHE_BYTES_MIN: u64 = 4 << 20;
-/// A shard does not write a segment file before `seal_age` if it has fewer than this many records to put in it, unless
-/// memory is short.
+/// Minimum number of records that a shard must have waiting before it writes a segment file earlier than `seal_age`
+/// requires. The minimum does not apply when memory is short.
 const EARLY_SEAL_RECORDS_MIN: u64 = 1024;
 /// While memory is short, entries are written to segment files sooner: the usual age limit, `MemoryBudget::turnover`,
 /// is divided by this number.

@@ -101,7 +101,8 @@ impl IdLookups {
         }
     }
 
-    /// Discards all message id lookups. Called when no command is waiting for them any more.
+    /// Discards all lookups of message ids, which check for duplicates. Called when no command is waiting for such a
+    /// lookup any more.
     pub(super) fn clear(&mut self) {
         self.reads.clear();
     }
@@ -133,7 +134,8 @@ fn spawn_lookup(
     });
 }
 
-/// The response for a retried message whose original is in a segment file, with the original's body hash.
+/// Returns the response to a retried send whose original message is in a segment file, together with the hash of the
+/// original's body.
 fn result_for_retry(record: &SealedRecord) -> (Stored, BodyHash) {
     let SealedRecord { seq, server_msg_id, time, body_hash, .. } = *record;
     (Stored { seq, server_msg_id, time, duplicate: true }, body_hash)

@@ -32,7 +32,7 @@ pub(super) struct TemporarilyRefusableMessage {
 }
 
 impl InFlightEntry {
-    /// Tracks an entry that is about to be submitted.
+    /// Creates the tracking state for a log entry that is about to be submitted to Raft.
     pub(super) fn new(
         proposer: Arc<Proposer>,
         tickets: Vec<ReplyTicket>,

@@ -36,8 +36,7 @@ use crate::{Command, PipelineSlot, Proposal, ProposalError, encoded_len};
 pub use pause::Pause;
 pub(crate) use task::ProposerTask;
 
-/// An idle proposer task is woken once this many connections have been reported as closed, so that it drops their
-/// state.
+/// The number of closed connections that may be reported before an idle proposer task is woken to discard their state.
 const PENDING_EVENTS_MAX: usize = 1024;
 
 /// The size limits of one proposer's queue and entries.

@@ -69,8 +69,8 @@ impl PipelineState {
         PipelineState { epoch, phase: PipelinePhase::Open, next: 1 }
     }
 
-    /// The pipeline state that applies to a message sent in `epoch`. `None` if the client has since started a newer
-    /// epoch.
+    /// Returns the state of the client's ordered sends that applies to a message sent in `epoch` (the number of one run
+    /// of such sends). Returns `None` if the client has since started a newer epoch.
     fn state_for_epoch(self, epoch: u32) -> Option<PipelineState> {
         match epoch.cmp(&self.epoch) {
             std::cmp::Ordering::Less => None,

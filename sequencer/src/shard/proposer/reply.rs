@@ -156,7 +156,7 @@ impl ReplyTicket {
         }
     }
 
-    /// Refuses all commands of this ticket.
+    /// Replies with the error `why` to every command that this reply ticket covers.
     pub(crate) fn refuse(self, why: ProposalError) {
         let count = self.commands();
         self.answer(std::iter::repeat_n(Err(why), count));

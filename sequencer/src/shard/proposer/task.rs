@@ -182,7 +182,8 @@ impl ProposerTask {
         }
     }
 
-    /// Moves a connection's waiting commands back to the front of the queue, ahead of any that arrived later.
+    /// Moves a connection's held-back commands to the front of the proposer's queue, ahead of any commands that arrived
+    /// later.
     fn requeue_held_commands(&mut self, connection: ConnectionId) {
         for work in self.held.remove(&connection).unwrap_or_default().into_iter().rev() {
             self.pending.push_front(work);
@@ -461,7 +462,7 @@ fn connection_of(slot: Option<PipelineSlot>) -> ConnectionId {
     slot.map_or(ConnectionId(0), |slot| slot.connection)
 }
 
-/// Turns the earlier result of a retried command into the response to the retry.
+/// Converts the result of a command's earlier attempt into the response to its retry.
 impl From<std::result::Result<Outcome, Refusal>> for Admission {
     fn from(repeated: std::result::Result<Outcome, Refusal>) -> Admission {
         Admission::Answer(Ok(repeated.unwrap_or_else(Outcome::Refused)))

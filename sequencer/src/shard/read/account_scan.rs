@@ -33,8 +33,8 @@ impl AccountIds {
         self
     }
 
-    /// Merges two pages of account ids that start after the same id. Ids beyond the earlier of the two page ends are
-    /// dropped.
+    /// Merges two pages of account ids that were both read starting after the same id. The merged page ends where the
+    /// first of the two pages to end does, and higher ids are dropped.
     pub fn merge(mut self, other: AccountIds) -> AccountIds {
         let next_after = self.next_after.into_iter().chain(other.next_after).min();
         self.users.extend(other.users);

@@ -58,9 +58,9 @@ impl RemovalFilter {
 }
 
 impl Shard {
-    /// Rereads records from the log if an erasure of a user's messages has completed since they were read.
-    /// [`RemovalFilter`] cannot hide those erased bodies, because it only knows the erasures that the shard's state
-    /// lists, and completed ones are no longer listed.
+    /// Reads the records from the log again if the erasure of some user's messages has completed since they were first
+    /// read. [`RemovalFilter`] cannot hide the erased bodies in that case: it knows only the erasures listed in the
+    /// shard's state, and completed erasures are no longer listed there.
     pub(in crate::shard) async fn read_again_if_erased(&self, mut records: Vec<Record>) -> Result<Vec<Record>> {
         let clean_upto = self.core.sealing().erasure().clean_upto();
         for record in records.iter_mut().filter(|record| record.head.index <= clean_upto && !record.body.is_empty()) {

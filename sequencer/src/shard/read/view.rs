@@ -61,8 +61,8 @@ impl ShardCore {
         Err(Error::Restless { shard: self.shard() })
     }
 
-    /// Like the `look` method, but loads missing rows from disk on the calling thread. Do not call it on an async
-    /// worker.
+    /// Calls the closure `look` with a view of the shard's state, as the method `look` does, but loads missing rows
+    /// from disk on the calling thread. This blocks, so do not call it on an async worker.
     pub(crate) fn read_state_blocking<T>(&self, look: impl Fn(&StateView<'_>) -> T) -> Result<T> {
         let mut brought = Brought::default();
         for _ in 0..READ_ATTEMPTS_MAX {

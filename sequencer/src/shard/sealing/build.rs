@@ -42,7 +42,8 @@ impl GenerationEntries {
         Ok(GenerationEntries { shard, after, payloads })
     }
 
-    /// Creates an empty list, whose first entry will be the one after log index `after`.
+    /// Creates an empty list of log entries. The first entry added to it must be the one that follows log index
+    /// `after`.
     pub(super) fn empty_starting_after_index(shard: ShardId, after: LogIndex) -> GenerationEntries {
         GenerationEntries { shard, after, payloads: Vec::new() }
     }

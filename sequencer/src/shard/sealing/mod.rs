@@ -84,13 +84,14 @@ pub(crate) struct Sealing {
     progress: Mutex<SealProgress>,
     /// Held while the manifest is replaced, because different tasks add new segments and merged segments to it.
     publishing: Mutex<()>,
-    /// Read-locked while a segment is built and published, from journal entries or by a merge. Write-locked while
-    /// another replica's segments are installed. Readers do not queue behind a waiting writer, because a merge holds
-    /// its read lock while it waits for new segments, which need the read lock too.
+    /// A lock on the shard's segment files. It is held in shared (read) mode while a segment is built and published,
+    /// whether from journal entries or by a merge. It is held in exclusive (write) mode while another replica's
+    /// segments are installed. Shared requests do not queue behind a waiting exclusive request: a merge holds the lock
+    /// while it waits for new segments, and building those needs the lock too.
     building: RwLock<()>,
     /// The number of tasks waiting to write-lock `building`. While it is nonzero, merges cancel themselves.
     awaited: AtomicUsize,
-    /// The last entry that the journal has synced.
+    /// The index of the shard's last log entry that the journal has synced to disk.
     synced: AtomicU64,
     /// Notified when a `Seal` command queues entries to be written to a segment, or when a retry of that write is
     /// requested. Only one task may wait on it.

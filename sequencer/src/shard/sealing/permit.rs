@@ -20,7 +20,8 @@ const REACQUIRE_INTERVAL: Duration = Duration::from_millis(5);
 pub(crate) struct BuildPermits {
     /// A semaphore with one permit, so that only one segment is built at a time.
     turns: Arc<Semaphore>,
-    /// A semaphore with one permit, so that only one merge at a time runs or waits for the permit in `turns`.
+    /// A semaphore with one permit. It ensures that only one merge at a time holds or waits for `turns`, the permit to
+    /// build a segment.
     merges: Arc<Semaphore>,
 }
 
@@ -56,7 +57,8 @@ impl BuildPermits {
 }
 
 impl YieldingPermit {
-    /// Lets all tasks that are waiting for the permit use it first. This blocks, so do not call it on an async worker.
+    /// Lets all tasks that are waiting for the permit to build a segment use it, and then takes it back. This blocks,
+    /// so do not call it on an async worker.
     pub(super) fn yield_to_waiters(&mut self) {
         // Do not yield in a simulation. It runs blocking work without interruption, so the waiter that got the permit
         // could never run and give it back.

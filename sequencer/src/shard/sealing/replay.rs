@@ -23,7 +23,7 @@ use crate::{BatchBuilder, Command, Error, Result};
 
 /// Block cache size. There are no other readers during a replay.
 const BLOCK_CACHE_BYTES: u64 = 8 << 20;
-/// Row cache size. An entry touches a few thousand rows.
+/// The size of the cache of state rows during a replay. Applying one log entry can touch a few thousand rows.
 const ROW_CACHE_BYTES: usize = 32 << 20;
 /// Size of the in-memory buffer of recently applied entries. The size hardly matters here, because nothing reads the
 /// buffer during a replay.
@@ -58,7 +58,7 @@ impl ReplayedShard {
         Ok(ReplayedShard { disk, core, entries, membership, last })
     }
 
-    /// Calls `read_state` with the part of the shard's state that is always in memory.
+    /// Calls the closure `look` with the part of the shard's state that is always in memory, and returns its result.
     pub(crate) fn read_state<T>(&self, look: impl FnOnce(&ShardState) -> T) -> T {
         look(&self.core.read().0)
     }

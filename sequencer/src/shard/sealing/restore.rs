@@ -50,7 +50,7 @@ pub(crate) fn restore(
     load_shard(journal.disk(), shard, sealed, store_memory_bytes)
 }
 
-/// Removes the leftovers of a crash, and reads the state from the segments and the state store.
+/// Removes any files left over from a crash, and loads the shard's state from its segments and its state store.
 pub(super) fn load_shard(
     disk: &Arc<dyn Disk>,
     shard: ShardId,

@@ -74,8 +74,8 @@ impl ShardState {
         }
     }
 
-    /// Runs on a 1:1 conversation's shard. Records who may send, as reported by the shard that stores the account of
-    /// user `home_of`.
+    /// Records which of a 1:1 conversation's two users may send to the other. Runs on the conversation's shard.
+    /// `home_of` is one of the two users: the permissions were reported by the shard that stores that user's account.
     pub(in crate::state) fn record_direct_permissions(
         &mut self,
         conversation: ConversationId,
@@ -97,7 +97,7 @@ impl ShardState {
         }
         let row =
             self.conversations.get_mut(&conversation).expect("the conversation row was just inserted if it was absent");
-        // A user whose account is deleted or disabled loses their draft.
+        // Discard the user's draft in this conversation if their account was deleted or disabled.
         if !may_send[usize::from(home_of != low)] {
             row.clear_draft(home_of);
         }

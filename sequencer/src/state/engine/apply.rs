@@ -241,8 +241,8 @@ impl ShardState {
         self.drop_member_index_if_evicted();
     }
 
-    /// Drops the complete in-memory membership index once any row has been evicted from memory, because membership
-    /// lookups must then read rows from disk too.
+    /// Discards the in-memory index of all memberships once any state row has been evicted from memory. From then on,
+    /// membership lookups must also read rows from disk.
     fn drop_member_index_if_evicted(&mut self) {
         let Some(index) = self.take_index_base_if_evicted() else { return };
         self.to_drop.push(index);

@@ -50,8 +50,8 @@ pub(in crate::state) struct MemberIndex {
     /// The oldest layer in `frozen` is merged into `base` one hash table at a time. This is the index of the next table
     /// to merge.
     fold_next: usize,
-    /// The memberships that are older than those in the read-only layers (`frozen`), merged into one layer. `None` once
-    /// they are stored only on disk.
+    /// The oldest memberships, merged into one layer below the read-only layers in `frozen`. `None` once these
+    /// memberships are stored only on disk.
     base: Option<Layer>,
     /// A cache of each user's memberships, as read from disk. A cache entry includes all of the user's memberships that
     /// are missing from the in-memory layers. It may also include some that are in those layers.
@@ -100,7 +100,7 @@ impl Layer {
         self.conversations.take_part(part).into_iter().map(|(user, _)| user)
     }
 
-    /// Every membership in this layer as (user, conversation), unordered.
+    /// Iterates in arbitrary order over every (user, conversation) pair in this layer of the membership index.
     pub(in crate::state) fn memberships(&self) -> impl Iterator<Item = (UserId, ConversationId)> {
         self.conversations.iter().flat_map(|(user, conversations)| conversations.iter().map(|at| (*user, *at)))
     }
@@ -260,8 +260,8 @@ impl MemberIndex {
         }
     }
 
-    /// Removes the base layer, so that older memberships are looked up on disk from now on. Returns the layer to the
-    /// caller, because dropping it is slow.
+    /// Removes the base layer, which holds the oldest memberships, so that they are looked up on disk from now on. The
+    /// layer is returned to the caller, because freeing it is slow.
     pub(in crate::state) fn take_base_layer(&mut self) -> Option<Layer> {
         self.base.take()
     }

@@ -101,7 +101,8 @@ impl ShardState {
         self.released
     }
 
-    /// Removes and returns large unused structures, so that the caller can drop them off the apply path.
+    /// Removes and returns large data structures that are no longer used, so that the caller can free them without
+    /// delaying the application of log entries.
     pub fn take_to_drop(&mut self) -> Option<impl Send + use<>> {
         (!self.to_drop.is_empty()).then(|| std::mem::take(&mut self.to_drop))
     }

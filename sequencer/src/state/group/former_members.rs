@@ -51,8 +51,8 @@ impl ShardState {
 }
 
 impl ConversationRow {
-    /// A group's name as a member knows it: the current one, or the one that it had when they left. Empty for other
-    /// conversations.
+    /// Returns a group's name as one member sees it: the current name or, for a former member, the name at the time
+    /// they left. Empty if the conversation is not a group.
     pub fn name_for<'a>(&'a self, member: &'a MemberRow) -> &'a str {
         let former = || member.name_at_leave().or(self.first_name());
         if member.is_active() { self.name() } else { former().unwrap_or(self.name()) }

@@ -85,8 +85,9 @@ impl ShardState {
         Outcome::Sent(stored)
     }
 
-    /// Checks permissions. A sender may recall their message while still a member, and a group's owner and admins may
-    /// recall any. An operator acts in the sender's name. Returns the actor's role, or `None` for an operator.
+    /// Checks that the actor may recall the message. A sender may recall their own message while still a member, and a
+    /// group's owner and admins may recall any message. An operator acts on behalf of the sender. Returns the actor's
+    /// role, or `None` for an operator.
     fn authorise_recall(&self, recall: &Recall) -> Result<Option<Role>, Refusal> {
         let may_have_sent = match recall.conversation.name() {
             Some(ConversationName::Direct(low, high)) => recall.sender == low || recall.sender == high,

@@ -120,8 +120,8 @@ impl ShardState {
     }
 
     /// Appends a notification to the user's system log. An unsolicited notification is skipped if the user has reached
-    /// the limit of unread notifications. The request that caused it remains pending, and is still listed in the user's
-    /// contacts or in the group.
+    /// the limit on unread notifications. The friend request, invitation or other request that caused it still remains
+    /// pending, and is listed in the user's contacts or in the group.
     fn append_signal_unless_full(&mut self, user: UserId, signal: &SignalBody, out: &mut Applied) {
         if !signal.news.can_be_retriggered_by_any_user() || self.unread_signals(user) < UNREAD_SIGNALS_MAX {
             self.append_signal(user, signal, out);

@@ -45,7 +45,7 @@ const LAST_APPLIED_KEY: &[u8] = b"absorbed";
 pub struct Mark {
     /// The segment's sequence number within its shard.
     pub ordinal: u64,
-    /// The last log index that the segment covers.
+    /// The index of the last log entry whose data is in the segment file.
     pub index: LogIndex,
     /// The hash of the segment's logical content. It is used to detect a state store that was not built from this
     /// shard's segments.
@@ -455,7 +455,7 @@ fn catch_panics<T>(act: impl FnOnce() -> std::result::Result<T, RedbFailure>) ->
 
 /// Drops the database, catching panics. redb writes when it is dropped, and may find corruption then.
 fn drop_database(database: Option<Database>) {
-    // Ignore a failure while closing: any corruption is found again when the store is next opened.
+    // Ignore a failure to close the state store: any corruption is detected again when the store is next opened.
     let _ = catch_panics(|| {
         drop(database);
         Ok(())

@@ -77,7 +77,7 @@ impl Row for ErasureRow {
 #[derive(Serialize)]
 struct ErasureResultRow {
     user: String,
-    /// Whether the user's messages are gone from every file of every node.
+    /// Whether the erased user's messages have been removed from every file on every node.
     done: bool,
     shards_pending: usize,
     took_ms: u64,

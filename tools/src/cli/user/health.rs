@@ -36,7 +36,7 @@ struct HealthRow {
     shards_us: Vec<u64>,
     /// Latency of the whole request, measured by this client.
     round_trip_us: u64,
-    /// Problems of the node, and of shards that can still commit writes.
+    /// Problems that do not stop writes: those of the node itself, and those of shards that can still commit.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     troubles: Vec<String>,
 }

@@ -25,7 +25,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 
 /// Outcome of fetching the entries between two backups.
 pub enum FetchOutcome {
-    /// The entries were fetched and are part of the backup.
+    /// The log entries were fetched from the server and are stored in the backup.
     Kept,
     /// The log entries are unavailable. Holds a human-readable reason.
     Missing(String),

@@ -25,7 +25,7 @@ use super::restore::{Destination, RestoredShards, copy_segments, start_segment_p
 use super::store::Store;
 use crate::common::progress::Progress;
 
-/// Block cache size. Scans bypass the cache.
+/// The size of the cache of segment file blocks. Scans bypass this cache.
 const BLOCK_CACHE_BYTES: u64 = 8 << 20;
 
 /// A point in time to which a cluster can be restored, with the backups that are needed to do so.

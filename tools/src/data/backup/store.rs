@@ -35,7 +35,7 @@ use super::metadata::{Save, SavedShard, format_version_for_level};
 const BACKUP_FORMAT_VERSION: u32 = format_version_for_level(Level::NEWEST);
 /// Size limit for a backup file; far above what any number of shards and segments needs.
 const BACKUP_FILE_BYTES_MAX: u64 = 256 << 20;
-/// Block cache size. Scans bypass the cache.
+/// The size of the cache of segment file blocks. Scans bypass this cache.
 const BLOCK_CACHE_BYTES: u64 = 8 << 20;
 /// Subdirectory for the metadata file of each backup.
 const BACKUP_METADATA_DIR: &str = "saves";

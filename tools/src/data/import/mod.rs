@@ -206,8 +206,8 @@ fn create_data_dir(
     Ok(format!("{:032x}", dir.finish_as(identity)?.history.0))
 }
 
-/// Returns the start of the dedup window (the period in which retried messages are recognized): three minutes ago. This
-/// gives the window its guaranteed length, two minutes plus clock skew, as soon as the node starts.
+/// Returns the start of the deduplication window (the period in which retried messages are recognized), which is three
+/// minutes ago. That way the window has its guaranteed length, two minutes plus clock skew, as soon as the node starts.
 fn dedup_window_start() -> anyhow::Result<TimeMs> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
     Ok(TimeMs((now.as_millis() as u64).saturating_sub(180_000)))

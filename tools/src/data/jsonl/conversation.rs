@@ -111,7 +111,7 @@ pub struct Group {
     pub creator: Number,
     /// Id of the request that created the group.
     pub request: Hex,
-    /// Hash of the creation request.
+    /// A hash of the request that created the group.
     pub asked: Number,
     /// Creation time.
     pub created_ms: u64,

@@ -30,7 +30,8 @@ pub struct Member {
     /// The conversation's running message count when the member last joined. It includes only messages that can count
     /// as unread.
     pub join_ordinal: u64,
-    /// Number of countable messages (those that count as unread) in the conversation when the member last left.
+    /// The number of messages in the conversation when the member last left, including only the kinds of message that
+    /// count as unread.
     pub left_ordinal: u64,
     /// When the member last left.
     pub left_ms: u64,
@@ -43,7 +44,7 @@ pub struct Member {
     /// Nickname in the group, or empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub nickname: String,
-    /// The seq_id of the group announcement that the member confirmed, or 0.
+    /// The seq_id of the group announcement that the member has confirmed, or 0 if they have confirmed none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub confirmed: u64,
     /// The group's name when the member left, if it had been renamed by then.

@@ -27,7 +27,7 @@ const NAME_BYTES_MAX: usize = 1024;
 /// A summary of an export file that passed verification.
 #[derive(Debug)]
 pub struct Verified {
-    /// The counts and checksum from the input's last line.
+    /// The counts and checksum stated on the last line of the export file.
     pub end: End,
     /// Byte offset of the first record.
     pub records_at: u64,
@@ -472,7 +472,8 @@ fn check_name_length(name: &str) -> CheckResult {
     require((1..=NAME_BYTES_MAX).contains(&name.len()), || "a name must be 1 to 1024 bytes long".into())
 }
 
-/// Checks that the intervals ascend, do not overlap, and that only the last is open.
+/// Checks that a member's periods of membership are in ascending order and do not overlap, and that only the last one
+/// is open-ended.
 fn check_membership_intervals(member: &Member, head: &ConversationSummary) -> CheckResult {
     let intervals = &member.intervals;
     require((1..=MemberRow::INTERVALS_MAX).contains(&intervals.len()), || {

@@ -71,7 +71,7 @@ pub fn write(
     writer.lines.finish()
 }
 
-/// Returns the members of the selected conversations, or `None` if everything is selected.
+/// Returns the members of the conversations selected for export, or `None` if everything is being exported.
 fn selected_users(sets: &[Arc<SegmentSet>], selection: &Selection) -> anyhow::Result<Option<HashSet<UserId>>> {
     let Selection::Some(conversations) = selection else { return Ok(None) };
     let mut users = HashSet::new();

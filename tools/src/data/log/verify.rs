@@ -180,7 +180,8 @@ impl DataDirVerifier<'_> {
         Ok(())
     }
 
-    /// Verifies the journal, and that it continues from the segments without a gap.
+    /// Verifies the journal, and checks that each shard's log continues there from the end of its segment files without
+    /// a gap.
     fn verify_journal(&mut self, sealed: &[(ShardId, Option<LogIndex>)]) -> Result<(), Failure> {
         let journal = self.offline.journal()?;
         journal.damaged().iter().for_each(|error| self.report_error(error));

@@ -38,8 +38,8 @@ pub struct BaselineFile {
 }
 
 impl BaselineFile {
-    /// Creates the file in `dir`. Do this well before measuring, because it keeps the disk and the scheduler busy for a
-    /// while.
+    /// Creates the file for the baseline disk measurement in `dir`. Call this well before measuring, because creating
+    /// the file keeps the disk and the scheduler busy for a while.
     pub fn create(dir: &Path) -> std::io::Result<BaselineFile> {
         let path = dir.join(format!("skein-bench-floor-{}", std::process::id()));
         let file = OpenOptions::new().write(true).create(true).truncate(true).open(&path)?;

@@ -22,7 +22,7 @@ pub struct Findings {
     pub lost: u64,
 }
 
-/// The progress of one conversation, as one receiver sees it.
+/// Tracks which messages of one conversation a receiver has received so far.
 #[derive(Clone, Copy, Debug)]
 struct ConversationProgress {
     seq_id: u64,

@@ -184,8 +184,8 @@ impl IdleNode {
     }
 }
 
-/// Opens connections in steps up to `connections`, and samples memory after each step. The wait before a sample takes
-/// most of the run time, so all nodes take each step together and the wait happens only once.
+/// Opens connections in steps, up to a total of `connections`, and samples memory use after each step. Waiting before
+/// each sample takes most of the run time, so all nodes take each step together and share one wait per step.
 fn ramp_up_and_sample_memory(args: &Args, connections: usize, idle: &mut [IdleNode]) -> Result<(), Failure> {
     for step in 1..=args.steps {
         let upto = connections * step as usize / args.steps as usize;

@@ -101,7 +101,8 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     );
     let answers = Arc::new(Mutex::new(LoginOutcomes::default()));
     let beside = measure_alternating((args.beside, args.seconds), &target, &target.servers(&server)?, |window| {
-        // Run at idle priority: real logins would come from other machines.
+        // Run the simulated logins at idle priority, so that they do not compete for CPU. Real logins would come from
+        // other machines.
         fanout::run_when_idle();
         runtime.block_on(send_logins(&connections, &name, args.rate, window, &answers));
         Ok(())

@@ -219,7 +219,7 @@ impl ReconnectStormTotals {
 struct ReconnectStorm {
     died_ns: u64,
     back: Arrival,
-    /// CPU time of the surviving processes.
+    /// The CPU time used by the server processes that the benchmark did not kill.
     used: Cpu,
 }
 

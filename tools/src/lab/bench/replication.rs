@@ -30,7 +30,7 @@ const TARGET_MESSAGES_PER_SECOND: f64 = 100_000.0;
 const TARGET_P99_TO_BASELINE_RATIO: f64 = 4.0;
 /// Target for an idle cluster's CPU use, as a fraction of a core.
 const TARGET_IDLE_CPU_CORES: f64 = 0.06;
-/// Time for a new cluster to finish its startup work.
+/// How long the benchmark waits for a new cluster to finish its startup work.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 const CONVERSATIONS: usize = 1000;
 

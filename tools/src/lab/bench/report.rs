@@ -38,7 +38,8 @@ impl Gate {
     }
 }
 
-/// Formats a value with about three significant digits, enough to show how far it is from its target.
+/// Formats a measured value with about three significant digits, which is enough to compare it with its performance
+/// target.
 fn format_rounded(value: f64) -> String {
     if value.abs() >= 100.0 { format!("{value:.0}") } else { format!("{value:.2}") }
 }

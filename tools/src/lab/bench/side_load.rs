@@ -93,9 +93,9 @@ pub fn in_turns(
     Ok(SideLoad { rate, alone, beside, faults })
 }
 
-/// Runs [`in_turns`], alternating equally long periods with and without a heavy workload, for about `seconds` of each.
-/// The callback `large` runs that workload, and is called shortly before each of its periods. It must start at once,
-/// run until the period ends, and return when its outstanding work has finished.
+/// Runs [`in_turns`], which alternates between equally long periods with and without a heavy workload, for about
+/// `seconds` in each mode. The callback `large` runs the heavy workload, and is called shortly before each heavy
+/// period. It must start at once, run until the period ends, and return when its outstanding work has finished.
 pub fn measure_alternating(
     (rate, seconds): (f64, f64),
     target: &Target,

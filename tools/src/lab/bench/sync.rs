@@ -113,7 +113,8 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
         eprintln!("bench: {rate} messages/s between two users, alternately with and without a device catching up");
         let mut times = 0;
         let beside = measure_alternating((rate, args.seconds), &target, &target.servers(&reader.server)?, |window| {
-            // Run at idle priority: a real device would be another machine.
+            // Run the simulated device at idle priority, so that it does not compete for CPU. A real device would run
+            // on another machine.
             fanout::run_when_idle();
             while monotonic_ns() < window.to_ns {
                 runtime.block_on(connect_and_catch_up(&reader, Some(before.cursor.clone())))?;
@@ -206,7 +207,7 @@ fn verify_catch_up(reader: &Reader, acked: &[(u64, u64)], received: &CatchUpData
 }
 
 impl Report {
-    /// Adds the results of the other users' traffic.
+    /// Adds the measurements of the background traffic that other users generated during the benchmark.
     fn add_background_load_results(&mut self, beside: SideLoadReport, times: u64) {
         self.gates.push(Gate::at_most("other users' p99, loaded / unloaded", beside.ratio, TARGET_SIDE_LOAD_P99_RATIO));
         (self.beside, self.times_beside) = (Some(beside), Some(times));

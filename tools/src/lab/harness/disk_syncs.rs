@@ -11,7 +11,7 @@ const BUCKET_BOUNDS_MS: [f64; 16] =
 /// One histogram bucket: the fsyncs that took longer than the previous bucket's upper bound, and at most this bucket's.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct SyncBucket {
-    /// Upper bound, or `None` for the last bucket.
+    /// The upper bound of this histogram bucket in milliseconds, or `None` for the last bucket.
     pub ms: Option<f64>,
     /// Number of syncs.
     pub count: f64,

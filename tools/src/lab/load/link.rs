@@ -259,7 +259,8 @@ const TAG_OUTGOING_KIND: u8 = 3 << 3;
 const TAG_OUTGOING_CONTENT: u8 = 4 << 3 | 2;
 /// The value of `Outgoing.kind` for a text message.
 pub const KIND_TEXT: u8 = 1;
-/// Fixed size of an encoded `Outgoing`: two ids, each with tag and length, and the kind.
+/// The fixed part of the encoded size of an `Outgoing` message: two ids, each with its protobuf tag and length, and the
+/// message kind.
 const OUTGOING_FIXED_BYTES: usize = 18 + 18 + 2;
 
 /// Returns an upper bound on the bytes that a message adds to a send frame.

@@ -33,7 +33,7 @@ pub struct MemberView {
 pub enum Source {
     /// The server pushed the message to the client in a `deliver` frame.
     Pushed,
-    /// Fetched with a history request, because the member had missed it.
+    /// The record was fetched with a history request, because the member had missed its live delivery.
     Read,
 }
 
@@ -62,7 +62,8 @@ impl MemberView {
         MemberView { user, conversation, next: 0, known: 0, filling: false, pushed: 0, announced: false }
     }
 
-    /// Resets push tracking for a new connection, on which the server may repeat unconfirmed records.
+    /// Resets the tracking of pushed records after a reconnect, because the server may resend unconfirmed records on
+    /// the new connection.
     pub fn reconnected(&mut self) {
         self.pushed = 0;
         self.filling = false;

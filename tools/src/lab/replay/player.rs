@@ -99,7 +99,7 @@ pub struct Group {
     pub request: Id,
 }
 
-/// A send frame in flight.
+/// A frame with a send request that the server has not answered yet.
 struct InFlightFrame {
     request_id: u32,
     messages: Vec<u32>,
@@ -371,7 +371,8 @@ impl Player {
         self.extend_pause_until(retry_at);
     }
 
-    /// Once no frames are in flight, moves refused messages back to the front of the queue.
+    /// Once every sent frame has been answered, moves the messages that the server refused back to the front of the
+    /// send queue.
     pub fn resume_if_drained(&mut self) {
         if !self.refused.is_empty() && self.in_flight.is_empty() {
             self.requeue_refused_messages();

@@ -34,7 +34,7 @@ pub struct Counters {
     pub verified: u64,
     /// Conversations read back.
     pub conversations_read: u64,
-    /// Mismatches of any kind.
+    /// The total number of differences, of any kind, between the chat file and what the server returned.
     pub mismatches: u64,
     /// Time from the first message to the last ack and delivery.
     pub played: Duration,

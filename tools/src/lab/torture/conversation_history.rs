@@ -107,7 +107,7 @@ pub struct ConversationHistory<'a> {
     pub sent: Vec<Sent>,
     /// Maps each message id to its index in `sent`.
     pub by_id: HashMap<ClientMsgId, usize>,
-    /// Every ack, with its message id and seq_id.
+    /// Every acknowledgement of a sent message, with the message's id and seq_id.
     pub acks: Vec<Observation<'a>>,
     /// The records delivered to each user's client, in order.
     pub feeds: BTreeMap<UserId, Vec<Observation<'a>>>,

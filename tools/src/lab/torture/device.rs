@@ -46,7 +46,7 @@ const DEFINITE_REFUSAL_CODES_END: u32 = 400;
 pub enum Phase {
     /// Generate load.
     Load,
-    /// Clients start no new requests, and finish those in flight.
+    /// The load is winding down: clients start no new requests, and finish those in flight.
     Settle,
     /// The test has read back all conversations. The map holds the latest seq_id per user and conversation. A client is
     /// done once it has received every record up to these seq_ids.
@@ -283,7 +283,7 @@ impl Device {
         }
     }
 
-    /// Performs a random action. Returns `true` if the client restarts.
+    /// Makes the simulated device perform a random action. Returns `true` if the action requires its client to restart.
     async fn perform_random_action(&mut self, life: &mut ClientSession, pipeline: u32) -> anyhow::Result<bool> {
         match choose(&mut self.chance, self.user, &self.rooms, |at| self.inside.contains(&at)) {
             Action::Send(conversation, count) if life.tickets.len() + count <= UNACKED_MESSAGES_MAX => {
@@ -379,8 +379,8 @@ impl Device {
                     Ok(done) if done.seq_id != SeqId(0) => {
                         return recorder.note(user, group, id, done.seq_id, Op::Ack);
                     }
-                    // The request succeeded without changing the membership, so no record was stored. The history
-                    // treats that as a refusal.
+                    // The request succeeded without changing the group's membership, so no record was stored. The
+                    // test's event history records that as a refusal.
                     Ok(_) if is_decided => return recorder.note(user, group, id, SeqId(0), Op::Refuse),
                     Err(Error::Refused(refusal)) if is_decided && refusal.number < DEFINITE_REFUSAL_CODES_END => {
                         return recorder.note(user, group, id, SeqId(0), Op::Refuse);

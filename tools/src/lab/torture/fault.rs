@@ -28,7 +28,8 @@ pub enum FaultKind {
     SyncFails,
     /// For a few seconds, fsync reports success without writing anything. Then the disk loses power.
     SyncLies,
-    /// Delays every fsync by 200 ms. The node is expected to give up its leaderships, and to recover by itself.
+    /// Delays every fsync by 200 ms. The node is expected to stop leading its shards, and to recover without
+    /// intervention.
     SlowDisk,
     /// The node's disk has no free space. The node must stop leading its shards, and recover without an operator.
     FullDisk,
@@ -53,7 +54,7 @@ impl FaultKind {
     /// The faults that `--faults membership` stands for.
     pub const MEMBERSHIP: [FaultKind; 5] =
         [FaultKind::Replace, FaultKind::Remove, FaultKind::Drain, FaultKind::LostDisk, FaultKind::NewAddress];
-    /// The faults that `--faults corruption` stands for.
+    /// The kinds of fault that the option `--faults corruption` selects.
     pub const CORRUPTION: [FaultKind; 2] = [FaultKind::CorruptSegment, FaultKind::CorruptJournal];
 
     /// Returns the name used on the command line and in output.
@@ -132,8 +133,8 @@ impl FaultKind {
         FaultKind::CORRUPTION.contains(&self) || self == FaultKind::LostDisk
     }
 
-    /// Whether this is planned maintenance, during which no send may fail and no connection to a standalone gateway may
-    /// be lost.
+    /// Whether this fault simulates planned maintenance. During such a fault, the test requires that no send fails and
+    /// no connection to a standalone gateway is lost.
     pub fn is_planned_work(self) -> bool {
         matches!(self, FaultKind::Replace | FaultKind::Remove | FaultKind::Drain)
     }

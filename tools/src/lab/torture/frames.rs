@@ -8,7 +8,7 @@ use logstore::id::UserId;
 use super::history::{Op, Replica};
 use super::recorder::Recorder;
 
-/// Adds a `push` event to the history for every record in a `deliver` frame.
+/// Records live deliveries in the test's event history: one `push` event for every record in a `deliver` frame.
 pub struct FrameRecorder {
     user: UserId,
     replica: Replica,

@@ -136,7 +136,7 @@ pub struct History {
     pub faults: Vec<Fault>,
     /// Number of shards. Conversations are spread evenly over them by hash bucket.
     pub shards: u16,
-    /// When the load ended.
+    /// When the test stopped generating load, in nanoseconds.
     pub end_ns: u64,
 }
 

@@ -30,7 +30,7 @@ pub struct Injector {
     recorder: Arc<Recorder>,
     /// Whether faults of different processes may be active at the same time.
     pub(super) may_overlap: bool,
-    /// Whether nodes are also killed while they join or leave.
+    /// Whether the test also kills nodes while they are joining or leaving the cluster.
     pub(super) kills_changing_nodes: bool,
     /// One lock per process, held while a fault is active on that process.
     processes: Mutex<BTreeMap<Replica, Arc<AsyncMutex<()>>>>,

@@ -127,7 +127,7 @@ impl Node {
         Ok(())
     }
 
-    /// Ends the delay of the node's fsync calls.
+    /// Detaches strace from the node's process, so that its fsync calls are no longer delayed.
     pub fn detach_strace(&mut self) -> anyhow::Result<()> {
         let mut strace = self.strace.take().context("strace is not attached to this node")?;
         kill_process(Pid::from_child(&strace), Signal::TERM)?;

@@ -94,7 +94,7 @@ impl std::fmt::Display for Injection {
 /// Why no fault plan can be generated from the options.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoPlan {
-    /// The fault needs more nodes.
+    /// A requested kind of fault needs more nodes than the test run has.
     #[error("the fault {} needs {} nodes, but there are {nodes}", .kind.name(), .kind.nodes_min())]
     NeedsNodes {
         /// The fault.

@@ -44,7 +44,7 @@ pub struct Summary {
     /// The number of records that clients received in `deliver` frames, counted before the client library drops
     /// duplicates.
     pub pushes: u64,
-    /// Events in the history.
+    /// The number of events recorded in the test run's history.
     pub events: u64,
     /// Number of guarantee violations that the checker found.
     pub findings: u64,
@@ -57,7 +57,8 @@ pub struct Summary {
     pub recovery_ms: RecoveryMs,
     /// Recovery times by kind of fault.
     pub recovery_ms_by_fault: BTreeMap<&'static str, RecoveryMs>,
-    /// Every recovery time in whole milliseconds, because percentiles cannot be combined across runs.
+    /// The time that the cluster took to recover from each fault, in whole milliseconds. All values are kept, because
+    /// percentiles cannot be combined across runs.
     pub recoveries_ms: BTreeMap<&'static str, Vec<u64>>,
     /// Histogram of journal fsync durations on all nodes. A slow fsync lengthens a recovery.
     pub syncs: Vec<SyncBucket>,

@@ -30,8 +30,9 @@ impl Injector {
         self.retry(|| self.with_node(replica, |node| node.ensure_gauge(FULL_DISK_GAUGE, 0.0))).await
     }
 
-    /// Keeps a disk fault active by calling `renew` repeatedly. Returns once the time `lasts` has passed and the node
-    /// has reacted, by setting the metric `gauge` and giving up its leaderships.
+    /// Keeps a disk fault active by calling the callback `renew` repeatedly. Returns once the duration `lasts` has
+    /// passed and the node has reacted to the fault, which means that it has set the metric named `gauge` and stopped
+    /// leading its shards.
     async fn sustain_disk_fault(
         &self,
         replica: Replica,

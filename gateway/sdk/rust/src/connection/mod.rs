@@ -133,7 +133,7 @@ impl Connection {
         }
     }
 
-    /// Runs the protocol over an established stream.
+    /// Creates a client connection on a byte stream that is already established.
     pub fn over<S>(stream: S, options: &Options) -> (Connection, Pushes)
     where
         S: AsyncRead + AsyncWrite + Send + 'static,

@@ -59,7 +59,7 @@ impl TryFrom<proto::Erasure> for Erasure {
 pub struct PendingNode {
     /// The node's number.
     pub node: u64,
-    /// Why the node has not finished: `cleaning`, `unreachable` or `old_release`.
+    /// Why the node has not finished erasing the user's data: `cleaning`, `unreachable` or `old_release`.
     pub reason: String,
 }
 

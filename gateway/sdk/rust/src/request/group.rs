@@ -117,7 +117,7 @@ pub struct GroupLink {
     pub by: UserId,
     /// Expiry time.
     pub until: TimeMs,
-    /// Remaining number of uses.
+    /// How many more times the invitation link can be used.
     pub uses: u32,
 }
 

@@ -25,7 +25,7 @@ pub enum NodeAction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NodeMedia {
-    /// The node is expected to store no media files. The removal is refused if it may have any.
+    /// Requires that the node being removed stores no media files. The removal is refused if it may have any.
     RequireNone,
     /// The departing node's media files have been copied to the node with this id, which takes them over.
     Heir(NodeId),

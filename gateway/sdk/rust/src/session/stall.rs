@@ -53,7 +53,7 @@ impl StallDetector {
         self.cause.clone()
     }
 
-    /// Returns the stall's cause if it has lasted for `limit`.
+    /// Returns the reason why the server is accepting no messages, if that stall has lasted for at least `limit`.
     pub(super) fn cause_if_timed_out(&self, limit: Option<Duration>, now: Instant) -> Option<Refusal> {
         self.cause.clone().filter(|_| limit.is_some_and(|limit| self.has_stalled_for(limit, now)))
     }

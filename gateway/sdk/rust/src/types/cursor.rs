@@ -7,7 +7,7 @@ use skein_protocol::proto;
 pub struct Step {
     /// The number of the shard that this position belongs to.
     pub slot: u32,
-    /// The sync position in the shard.
+    /// The position in the shard's log up to which the device has synced.
     pub value: u64,
 }
 

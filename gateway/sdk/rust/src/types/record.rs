@@ -31,7 +31,7 @@ pub struct Record {
     pub sent_at: TimeMs,
     /// The record's body.
     pub content: Bytes,
-    /// Set for a membership record.
+    /// The change to the group's members, if this record describes one.
     pub membership: Option<Membership>,
     /// Whether the record's content was permanently removed, by a recall or an erasure.
     pub removed: bool,

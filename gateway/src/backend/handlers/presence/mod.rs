@@ -72,7 +72,8 @@ pub(super) async fn watch(core: &LocalCore, caller: Caller, body: Bytes) -> Answ
     Ok(encode(&to_wire(&apply_presence_privacy(core, caller.user, known).await?)))
 }
 
-/// Returns the users named in a request, if each is the caller's friend or has exchanged a message with them.
+/// Returns the users named in a request, provided that each of them is the caller's friend or has exchanged a message
+/// with the caller.
 async fn parse_known_users(core: &LocalCore, caller: Caller, body: Bytes) -> Result<Vec<UserId>, RequestError> {
     let request: proto::AskPresence = parse(body)?;
     let most = core.limits().watched_users;
@@ -185,8 +186,8 @@ async fn merge_presence_with_peers(core: &LocalCore, here: Presence) -> Presence
     let there = answers.into_iter().map(|(node, answer)| match answer {
         Some(answer) => presence_at_peer(here.user, &answer),
         None if may_have_clients(core, node) => Presence::gone(here.user, core.now()),
-        // The node has been down so long that none of its clients can still be reconnecting, so do not report a recent
-        // disconnect time.
+        // The node has been down so long that none of its clients can still be reconnecting. So report the user as
+        // offline without a recent disconnect time.
         None => Presence::gone(here.user, TimeMs(0)),
     });
     there.fold(here, Presence::with)

@@ -129,7 +129,8 @@ enum AttemptTarget {
 }
 
 impl AttemptTarget {
-    /// Returns the account or invite code that a request is checked against, and its name for the log.
+    /// Returns the account or invite code against which a request's secret is checked, together with a name for it to
+    /// use in log messages.
     fn from_request(
         caller: Caller,
         operation: Operation,

@@ -7,7 +7,7 @@ use logstore::id::LogIndex;
 
 use crate::backend::RecordSpan;
 
-/// Memory overhead of a buffered log entry, in addition to its bytes.
+/// The memory that a buffered log entry uses in addition to its own bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 128;
 
 /// The live log entries of one shard that are buffered until the subscription response arrives.

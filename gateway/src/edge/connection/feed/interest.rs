@@ -25,8 +25,8 @@ use crate::wire::{convert, proto, record};
 pub struct Interest {
     /// The connection's user.
     user: UserId,
-    /// If set, only the conversations in `except` are received in full. Otherwise, every conversation that is not in
-    /// `except` is received in full.
+    /// Inverts the meaning of `except`. If true, the client receives all messages of only the conversations in
+    /// `except`. If false, it receives all messages of every conversation that is not in `except`.
     is_passive: bool,
     except: HashSet<ConversationId>,
     heads: HashMap<ConversationId, PendingLatestSeqUpdate>,

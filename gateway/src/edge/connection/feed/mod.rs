@@ -93,7 +93,7 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    /// Takes the connection's buffer size limits from the server's limits.
+    /// Derives a connection's buffer size limits from the server's configured limits.
     pub fn new(limits: &Limits) -> Bounds {
         Bounds { outbound_bytes: limits.outbound_bytes as usize, hold_bytes: limits.attach_hold_bytes as usize }
     }
@@ -167,8 +167,9 @@ impl Feed {
         }
     }
 
-    /// Changes which conversations the client receives in full. For the others it gets only the latest seq_id. Any such
-    /// seq_id updates that are still pending are written first, to keep the output in order.
+    /// Changes the set of conversations whose messages the client receives in full. For the other conversations, it
+    /// gets only updates of the latest seq_id. Any such updates that are still pending are written first, to keep the
+    /// output in order.
     pub fn set_interest(&mut self, interest: Interest, out: &mut BytesMut) {
         self.interest.write_heads(out);
         self.interest = interest;
@@ -305,8 +306,8 @@ impl Feed {
         }
     }
 
-    /// Handles a reset of a shard's tail (its in-memory buffer of recent entries). Earlier entries are now available
-    /// only from the log, so the shard needs a catch-up.
+    /// Handles a reset of a shard's in-memory buffer of recent log entries (its tail). Earlier entries are now
+    /// available only from the log, so the connection must catch up on that shard.
     pub fn reset(&mut self, slot: usize) -> FollowUp {
         self.slots[slot].stage = DeliveryStage::Wanted;
         self.request_catch_up()

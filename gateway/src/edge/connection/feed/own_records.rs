@@ -33,8 +33,8 @@ struct UnackedShardRecords {
     /// The oldest of these records: its log index, and the last send request that must be answered before the record
     /// stops being pending.
     first: AwaitedRecord,
-    /// The later records that also await a send response, summarized as one: the log index of the oldest of them, and
-    /// the last send that any of them waits for.
+    /// One combined entry for the remaining, later records that also wait for the response to a send request. It holds
+    /// the log index of the oldest of those records, and the last send request that any of them waits for.
     rest: Option<AwaitedRecord>,
     /// Whether the client still has to be sent an update of its sync cursor. This is the case if records were written
     /// to the client while cursor updates were being withheld.

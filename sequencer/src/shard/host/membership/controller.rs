@@ -12,7 +12,8 @@ use crate::runtime;
 use crate::shard::Shard;
 
 impl Membership {
-    /// Advances the change in progress whenever this node leads the meta shard. Runs forever.
+    /// Drives the cluster's current membership change forward whenever this node leads the meta shard, which stores the
+    /// cluster map. Runs forever.
     pub(super) async fn control(&self, meta: &Shard) {
         loop {
             let map = self.wait_for_cluster_map(has_pending_controller_step).await;
@@ -30,7 +31,8 @@ impl Membership {
     async fn draining_nodes_that_are_down(&self, map: &ClusterMap) -> Vec<NodeId> {
         let mut down = Vec::new();
         for record in map.nodes().iter().filter(|record| record.state == NodeState::Draining) {
-            // Also query the node directly, because a controller that has just started has not heard from any node yet.
+            // Also query the node directly, because the controller (the task that drives membership changes) has not
+            // heard from any node yet if it has only just started.
             if !self.clock.has_responded_recently(record.node) && self.health_of(record.node).await.is_none() {
                 down.push(record.node);
             }

@@ -163,7 +163,8 @@ impl Membership {
         self.map.borrow().clone()
     }
 
-    /// Waits until `look` returns `Some`. It is called again whenever the map changes or the data shards have opened.
+    /// Waits until the callback `look` returns `Some`, and returns that value. The callback is called again whenever
+    /// the cluster map changes, and when the data shards have opened.
     async fn until<T>(&self, mut look: impl FnMut() -> Option<T>) -> T {
         loop {
             let mut changed = pin!(self.changed.notified());

@@ -152,8 +152,8 @@ pub(super) async fn update_map<E>(
     None
 }
 
-/// Like [`update_map`], for an update `rule` that cannot refuse. A failure is not returned: the caller sees that the
-/// cluster map is unchanged.
+/// Like [`update_map`], but the callback `rule`, which computes the new cluster map, cannot reject the update. If the
+/// update fails anyway, no error is returned, and the caller finds the map unchanged.
 pub(super) async fn update_map_infallible(meta: &Shard, rule: impl Fn(&ClusterMap) -> ClusterMap) {
     update_map(meta, |map| Ok::<_, std::convert::Infallible>(rule(map))).await;
 }

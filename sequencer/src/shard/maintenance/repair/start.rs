@@ -67,7 +67,8 @@ impl Maintenance {
         }
     }
 
-    /// Repairs the shard's manifest if it is corrupt. A start reads the shard's voters from it before anything else.
+    /// Repairs the shard's manifest if it is corrupt. This comes first at startup, because the node begins by reading
+    /// the shard's Raft voters from the manifest.
     pub(crate) async fn repair_manifest(&self, shard: ShardId, cache: &Arc<BlockCache>) -> Result<()> {
         let disk = self.journal.disk().clone();
         match run_blocking(shard, move || Ok(Manifest::load(&*disk, shard)?)).await {

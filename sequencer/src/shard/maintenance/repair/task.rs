@@ -85,7 +85,7 @@ impl Backoff {
 }
 
 impl RepairTask {
-    /// Repairs segments until none is quarantined, or the replica stops.
+    /// Repairs the segments that are quarantined as corrupt, until none is left or the replica stops.
     async fn repair_all(&self) {
         let repairs = self.core.repairs();
         let mut backoffs = BTreeMap::<String, Backoff>::new();
@@ -231,8 +231,8 @@ impl RepairTask {
     }
 }
 
-/// Gives the copy its final name, and returns the segment to list in `set`. Returns `None` if the set has changed so
-/// that the repair no longer applies.
+/// Renames the downloaded copy of a corrupt segment to its final name, and returns the segment to list in `set`.
+/// Returns `None` if the segment set has changed so that the repair no longer applies.
 fn finalize_replacement_segment(
     set: &SegmentSet,
     corrupt: &Arc<Segment>,

@@ -29,8 +29,8 @@ use crate::{Error, Result};
 pub(crate) struct SegmentAwaitingRewrite {
     /// Identifies the segment by the number of the first `Seal` command whose data it holds.
     pub(crate) segment: SegmentOrdinal,
-    /// When the oldest removed data still in this segment was recorded as removed: the log time of the `Seal` command
-    /// that recorded it.
+    /// The age of the oldest removed data that is still in this segment, given as the log timestamp of the `Seal`
+    /// command that recorded its removal.
     pub(crate) since: TimeMs,
     /// Whether an erasure is pending. An erasure does not wait to be batched with other removals.
     pub(crate) erasure: bool,
@@ -104,9 +104,11 @@ pub(in crate::shard::sealing) fn any_segment_has_records(
     Ok(false)
 }
 
-/// Returns the segments that still hold removed data that no compaction plan has dropped yet, oldest first. The
-/// callback `of_user` returns the conversations in which a user has a member row. The system logs of other users are
-/// searched only for the unfinished erasures, given in `open`. Reads files.
+/// Returns the segments that still hold removed data that no compaction plan has dropped yet, oldest first. This reads
+/// files.
+///
+/// The callback `of_user` returns the conversations in which a given user has a member row. `open` lists the unfinished
+/// erasures. Other users' system logs are searched only for those erasures.
 pub(crate) fn find_pending_drops(
     set: &SegmentSet,
     layout: &Layout,
@@ -116,9 +118,9 @@ pub(crate) fn find_pending_drops(
     let mut found = BTreeMap::<SegmentOrdinal, SegmentAwaitingRewrite>::new();
     let mut users = BTreeMap::new();
     for noted in set.segments() {
-        // The segment `noted` may record removals of data. A removal affects only data written before it, so skip later
-        // segments. Also skip segments from which a planned compaction already drops all removals up to the end of
-        // `noted`.
+        // Select the segments that may still hold data whose removal is recorded in the segment `noted`. A removal
+        // affects only data written before it, so skip segments later than `noted`. Also skip segments from which a
+        // planned compaction already drops everything removed up to the end of `noted`.
         let behind = |segment: &&Arc<Segment>| {
             segment.span().first <= noted.span().last && layout.drops_of(segment.span().first) < noted.span().last
         };

@@ -170,8 +170,8 @@ async fn flush_journals_to_segments_until(shards: &ShardsSharingJournal<'_>, hol
     }
 }
 
-/// Makes each shard flush its journal to a segment twice more, through `Seal` commands. `Seal` commands that other
-/// nodes propose to clean up after an erasure also count.
+/// Makes each shard flush its journal to a segment file two more times, through `Seal` commands. `Seal` commands that
+/// other nodes propose to clean up after an erasure count towards the two.
 async fn flush_journals_to_segments_twice(shards: &[Arc<Shard>]) -> Result<()> {
     // First check that every shard has a leader, because this attempt fails otherwise. Without the check, every retry
     // would add two segments to each of the other shards before failing.

@@ -130,7 +130,8 @@ impl Dedup {
         self.find_accepted_id_from_position(self.window_start(), hash, key)
     }
 
-    /// The stored result for a message id that is in the deduplication window, or has left it but is still in memory.
+    /// Returns the stored send result and body hash for a message id that is still in memory, whether or not the id is
+    /// still within the deduplication window.
     pub fn find_held(&self, key: &MessageKey) -> Option<(Stored, BodyHash)> {
         self.find_accepted_id_from_position(self.first_position_in_memory(), self.hash(key), key)
     }
@@ -213,8 +214,9 @@ impl Dedup {
         }
     }
 
-    /// Returns where the deduplication window starts: the number of the `Seal` command that ends its oldest group of
-    /// message ids, and the log time just before the window. Used for the state digest.
+    /// Returns where the deduplication window starts, for use in the state digest. The first value is the number of the
+    /// `Seal` command that closed the window's oldest group of message ids. The second is the log time just before the
+    /// window.
     pub fn bounds(&self) -> (u64, Option<TimeMs>) {
         (self.window.front().unwrap_or(&self.current).number, self.floor)
     }

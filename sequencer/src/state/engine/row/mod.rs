@@ -22,7 +22,7 @@ pub enum Row {
     Conversation(ConversationRow),
     /// The value of `Key::Member`.
     Member(MemberRow),
-    /// The value of `Key::User`.
+    /// A user's account row, stored under `Key::User`.
     User(UserRow),
     /// The row stored under `Key::Name`, which maps an account name to its user.
     Name(NameRow),
@@ -42,8 +42,8 @@ pub enum Row {
     Recalled,
     /// The value of `Key::Erased`.
     Erased(ErasedRow),
-    /// The value of `Key::Place`, which records that a user has a member row in a conversation. The value is empty,
-    /// because the key holds all the information.
+    /// The value of `Key::Place`. That key records that a user has a member row in a conversation, so the value needs
+    /// no data.
     Place,
     /// The value of `Key::Figures`: the shard's counters.
     Figures(Figures),

@@ -47,8 +47,8 @@ pub(super) fn read(text: &str) -> anyhow::Result<Vec<Entry>> {
         let record = record?;
         let (line, cells) = (header.line as u64 + line_number_of(&record, body), trimmed_cells(&record));
         if cells == header.titles {
-            // Concatenated CSV files repeat their header row. With a single column, the repeated row could also be an
-            // account name.
+            // A repeated header row is normal when CSV files have been concatenated. But with a single column it could
+            // also be an account name, so reject it as ambiguous.
             ensure!(cells.len() > 1, "line {line}: repeats the header row; remove it");
         } else if cells.iter().any(|cell| !cell.is_empty()) {
             push(&mut entries, line, account_from_cells(&columns, cells).with_context(|| format!("line {line}"))?)?;

@@ -9,7 +9,8 @@ use terminput::{Event, KeyCode, KeyModifiers};
 pub const NONE: KeyModifiers = KeyModifiers::NONE;
 
 const ESCAPE: u8 = 0x1b;
-/// The length to which a paste is shortened. It is more than the editor accepts, so a shortened paste is refused.
+/// Pasted text is truncated to this many bytes. That is still more than the editor accepts, so the editor rejects a
+/// truncated paste instead of inserting part of it.
 const PASTE_BYTES_MAX: usize = 1 << 20;
 /// The sequence that ends a paste.
 const PASTE_END: &[u8] = b"\x1b[201~";

@@ -214,7 +214,8 @@ fn read_lines_before_records<'a>(
 }
 
 fn check_input_unchanged<R: std::io::BufRead>(lines: &Lines<R>, verified: &Verified) -> anyhow::Result<()> {
-    // Check the hash of the lines before the first record, or before the end line if the input has no records.
+    // Detect changes made to the input since it was verified, by comparing the hash of its leading lines. These are the
+    // lines before the first record, or before the end line if the input has no records.
     if lines.hash_before() != verified.head_hash {
         bail!(input_changed_error());
     }

@@ -96,6 +96,7 @@ pub struct CrowdReport {
     /// Histogram of the latency from a message's scheduled send time to its receipt, as (nanoseconds, count). Covers
     /// the messages scheduled in the measurement window.
     pub receive: Vec<(u64, u64)>,
-    /// For each record that all clients have received: its scheduled send time, and when the last client received it.
+    /// One pair for each record that all clients have received: when the record was scheduled to be sent, and when the
+    /// last client received it.
     pub last: Vec<(u64, u64)>,
 }

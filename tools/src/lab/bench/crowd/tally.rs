@@ -75,7 +75,7 @@ impl CrowdReport {
 }
 
 impl Arrival {
-    /// Merges in another worker's connect statistics.
+    /// Adds another worker process's statistics about connecting its clients to these statistics.
     pub fn add(&mut self, other: Arrival) {
         self.members += other.members;
         self.last_ns = self.last_ns.max(other.last_ns);

@@ -65,7 +65,7 @@ pub struct Report {
     /// Results of the 1:1 message load that ran at the same time as the group benchmark.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub beside: Option<SideLoadReport>,
-    /// Results for stalled members.
+    /// The results of the run in which some group members stop reading their messages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stalled: Option<StalledReport>,
     /// The performance targets, and whether each was met.

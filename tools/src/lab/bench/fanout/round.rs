@@ -22,7 +22,7 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(15);
 /// Polling interval while waiting for all members to receive the messages.
 const DELIVERY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The measurements of a round.
+/// The measurements from one round of the fan-out benchmark.
 pub struct Round {
     pub window: Window,
     pub arrival: Arrival,

@@ -31,7 +31,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 /// The group members that have stopped reading their sockets.
 pub struct Stalled {
-    // Keeps the stalled members' connections open.
+    // Holds the connections of the group members that have stopped reading, so that they stay open.
     _crowd: Crowd,
     members: usize,
     resident_bytes: Option<(u64, u64)>,
@@ -47,7 +47,8 @@ pub struct StalledReport {
     /// The server's resident bytes before and after the stalled members stopped reading. `None` if the server's process
     /// id is unknown.
     resident_bytes: Option<(u64, u64)>,
-    /// Delivery latency of the reading members under the same load, before the other members stalled.
+    /// The delivery latency that the members who keep reading had under the same load, before the other members stopped
+    /// reading.
     receive_before_ms: Percentiles,
     /// The p99 latency of the reading members while other members are stalled, divided by their p99 before.
     pub ratio: f64,

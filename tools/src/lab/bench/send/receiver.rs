@@ -42,7 +42,8 @@ pub struct ReceiverReport {
     pub received_in_window: u64,
     /// Latency from scheduled send time to arrival, for the messages scheduled within the measurement window.
     pub send_to_receive: Percentiles,
-    /// (scheduled send time, latency) in nanoseconds for each message in the measurement window, if requested.
+    /// One (scheduled send time, latency) pair, in nanoseconds, for each message in the measurement window. Filled only
+    /// if per-message results were requested.
     pub each: Vec<(u64, u64)>,
     /// The number of the receivers' delivery and read receipts that the server refused.
     pub receipts_refused: u64,

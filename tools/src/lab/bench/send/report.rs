@@ -123,7 +123,7 @@ pub struct JournalReport {
 /// Machine baselines.
 #[derive(Clone, Debug, Serialize)]
 pub struct Baselines {
-    /// Costs of basic operations, measured before the run.
+    /// The measured costs of basic operations on this machine, such as a system call. Measured before the run.
     pub machine: Machine,
     /// The time to write and sync a single page to disk, measured before the run as a baseline.
     pub page_sync: SyncBaseline,
@@ -136,7 +136,8 @@ pub struct Baselines {
     pub lone_send_us: f64,
     /// The ack latency of a single send, divided by (loopback round trip + one page fsync). 1 means no overhead.
     pub lone_send_ratio: f64,
-    /// The journal's time per block, divided by that of a plain write-and-fsync loop. 1 means no overhead.
+    /// The time that the journal takes to write and sync a block, divided by the time that a plain write-and-fsync loop
+    /// takes. 1 means no overhead.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group_commit_ratio: Option<f64>,
 }

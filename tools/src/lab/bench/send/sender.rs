@@ -109,7 +109,7 @@ pub struct Senders {
     texts: Texts,
     load: Load,
     chance: SmallRng,
-    /// For each conversation, the sequence number that this sender gave the last message it wrote.
+    /// For each conversation, the number that this sender assigned to the last message that it sent there.
     numbers: Vec<u32>,
     /// For each conversation: (number of acknowledged messages, highest acknowledged seq_id).
     acked: Vec<(u64, u64)>,

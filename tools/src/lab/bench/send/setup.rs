@@ -14,7 +14,7 @@ use crate::common::output::Globals;
 use crate::lab::load::accounts::{self, Account};
 use crate::lab::load::wire::Id;
 
-/// Conversations opened concurrently per connection.
+/// The number of conversations that each connection opens concurrently.
 const CONCURRENT_OPENS: usize = 16;
 /// Timeout for opening a 1:1 conversation, which waits for the shards that hold the two users' accounts.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);

@@ -20,7 +20,7 @@ const RECEIVERS_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The simulated senders and receivers that generate a benchmark's load.
 pub struct Traffic {
-    /// The senders, in this process.
+    /// The simulated clients that send the messages. They run in this process.
     pub senders: Senders,
     other: Helper<ReceiverMessage>,
 }

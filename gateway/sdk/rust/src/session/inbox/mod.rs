@@ -55,7 +55,7 @@ pub enum Backlog {
     All,
 }
 
-/// A range of history to read in order to fill a gap.
+/// A range of missing records that the client must read from the server's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fill {
     /// The conversation.
@@ -377,8 +377,8 @@ impl Inbox {
         }
     }
 
-    /// Whether the session skips existing messages and has finished its first catch-up. From then on, a new
-    /// conversation is delivered from its first record.
+    /// Whether the session is configured to skip existing messages and has finished its first catch-up. From then on, a
+    /// conversation that is new to the device is delivered starting at its first record.
     fn has_skipped_backlog(&self) -> bool {
         matches!(self.backlog, Backlog::Skip) && self.has_caught_up
     }

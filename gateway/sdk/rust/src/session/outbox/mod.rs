@@ -26,7 +26,7 @@ pub struct BatchLimits {
     pub messages_max: usize,
     /// Maximum size of a batch's frame.
     pub frame_bytes_max: usize,
-    /// Maximum number of unanswered batches.
+    /// Maximum number of message batches that have been sent and still await the server's response.
     pub in_flight_max: usize,
 }
 

@@ -89,7 +89,8 @@ impl ConversationRow {
         self.is_stale = false;
     }
 
-    /// Updates the row for the conversation's next record, whose seq_id becomes `highest` (the last one applied).
+    /// Updates a conversation's row to reflect its next record. The record's seq_id becomes `highest`, the last seq_id
+    /// applied.
     pub fn append(&mut self, record: &Record, user: UserId) {
         if self.highest == SeqId(0) {
             self.oldest = record.seq_id;

@@ -50,7 +50,7 @@ pub struct Store {
 /// Access to the local store's SQLite tables within one transaction.
 struct Tables<'a> {
     database: &'a Database,
-    /// The store's owner. 0 before the first connection.
+    /// The user whose data this store holds. 0 until the client has connected for the first time.
     user: UserId,
     /// The time at which the transaction began, on the server's clock.
     now: TimeMs,

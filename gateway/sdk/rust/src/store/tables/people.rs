@@ -17,7 +17,8 @@ impl Store {
         self.read(|tables| tables.query_all("SELECT wire FROM contacts ORDER BY user", [], decode_contact))
     }
 
-    /// Returns the profile of a contact, or of a user who appears in a stored conversation, once it has been read.
+    /// Returns the stored profile of a contact, or of a user who appears in a stored conversation. `None` until the
+    /// profile has been fetched from the server.
     pub fn profile(&self, user: UserId) -> Result<Option<Profile>, StoreError> {
         self.read(|tables| tables.find_profile(user))
     }

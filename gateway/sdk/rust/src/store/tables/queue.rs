@@ -37,7 +37,7 @@ pub struct QueuedMessage {
 }
 
 impl Store {
-    /// Lists the queued messages in the order in which they are sent. `within` selects one conversation.
+    /// Lists the queued messages in sending order. If `within` is set, lists only the messages of that conversation.
     pub fn queued(&self, within: Option<ConversationId>) -> Result<Vec<QueuedMessage>, StoreError> {
         let sql = "SELECT wire, refusal, id, queued_at FROM queue WHERE ifnull(conversation = ?1, 1) ORDER BY id";
         self.read(|tables| tables.query_all(sql, (within.map(ConversationId::to_bytes),), decode_queued))

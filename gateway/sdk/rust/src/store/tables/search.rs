@@ -98,7 +98,8 @@ fn split_into_runs(text: impl Iterator<Item = char>) -> Vec<Run> {
     runs
 }
 
-/// Whether the character's script does not put spaces around every word.
+/// Whether text is searched character by character in this character's writing system, because that system does not
+/// separate all words with spaces.
 fn is_searched_by_character(character: char) -> bool {
     matches!(character,
         '\u{0e00}'..='\u{0eff}'         // Thai, Lao

@@ -47,7 +47,7 @@ pub struct App {
     pub has_focus: bool,
     /// Where the last frame showed each conversation of the list, for mouse clicks.
     pub entry_areas: Vec<(Rect, ConversationId)>,
-    /// Unsent text that is not in the editor, because the editor is used for another conversation or purpose.
+    /// Unsent text for each conversation, saved here while the editor is used for another conversation or purpose.
     pub drafts: HashMap<ConversationId, String>,
     is_outdated: bool,
 }
@@ -228,7 +228,7 @@ impl App {
         std::mem::replace(&mut self.mode, Mode::Compose)
     }
 
-    /// Shows an error until the user's next key.
+    /// Shows an error message until the user next presses a key.
     pub fn show_error(&mut self, text: &str) {
         self.notice = Some(Notice { text: text.to_owned(), is_error: true });
     }

@@ -73,7 +73,8 @@ impl History {
         }
     }
 
-    /// Makes the next layout read the store again.
+    /// Discards the cached history, so that the messages are read from the local store again when the screen is next
+    /// laid out.
     pub fn invalidate(&mut self) {
         self.is_outdated = true;
     }

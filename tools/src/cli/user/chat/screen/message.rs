@@ -256,7 +256,7 @@ impl<'a> RowWriter<'a> {
         self.write_row(vec![Span::styled(format!("{label:─^width$}"), style)]);
     }
 
-    /// Writes wrapped text. Even an empty text gets a row.
+    /// Writes text, wrapped into screen rows. Even an empty text takes up one row.
     fn write_text(&mut self, text: &str, style: Style) {
         let mut rows = wrap(text, self.content_width());
         rows.resize(rows.len().max(1), String::new());

@@ -44,7 +44,7 @@ pub struct Choice {
     destination: Destination,
 }
 
-/// What a picker opens when one of its choices is confirmed.
+/// The item to open when the user confirms a choice in a picker (a pop-up selection list).
 #[derive(Clone, PartialEq, Eq)]
 pub enum Destination {
     Conversation(ConversationId),

@@ -9,7 +9,7 @@ use ratatui_core::style::{Color, Modifier, Style};
 pub const MUTED: Style = Style::new().add_modifier(Modifier::DIM);
 /// The bold style, for titles and for conversations with unread messages.
 pub const STRONG: Style = Style::new().add_modifier(Modifier::BOLD);
-/// The selection, the prompt and unread counts.
+/// The text style of the selection, the prompt and unread counts.
 pub const ACCENT: Style = STRONG.fg(Color::Cyan);
 /// The style for mentions of the user, and for the offline status.
 pub const ATTENTION: Style = Style::new().fg(Color::Yellow);
