@@ -66,7 +66,7 @@ impl Load {
         (ConversationId::direct(users[0], users[1]), users)
     }
 
-    /// Returns the conversation of message `n`.
+    /// Returns the conversation to which message number `n` is sent.
     pub fn target(&self, n: u64) -> ConversationId {
         Load::conversation(splitmix64(n) % self.conversations).0
     }

@@ -72,7 +72,7 @@ pub struct ShardsOptions {
     pub shards: u16,
     /// Size of a journal file.
     pub file_bytes: u64,
-    /// A shard seals its log entries into a segment file once they reach this many bytes.
+    /// A shard moves its log entries into a segment file once their total size reaches this many bytes.
     pub seal_bytes: u64,
     /// The number of segment files, newly written from the journal, that one compaction merges.
     pub merge_inputs: usize,

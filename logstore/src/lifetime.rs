@@ -16,7 +16,8 @@ pub struct Lifetime {
 }
 
 impl Lifetime {
-    /// The lifetime of message `seq`, given its conversation's lifetimes in ascending order. 0 means forever.
+    /// Returns the lifetime in milliseconds of the message with seq_id `seq`, or 0 if it never expires. `lifetimes`
+    /// lists the conversation's lifetime settings, oldest first.
     pub fn ms_at(lifetimes: &[Lifetime], seq: SeqId) -> u64 {
         let begun = lifetimes.partition_point(|lifetime| lifetime.from <= seq);
         begun.checked_sub(1).map_or(0, |newest| lifetimes[newest].ms)

@@ -180,8 +180,8 @@ impl Manifest {
         first
     }
 
-    /// Returns a copy of the manifest with a new `store_mark`. It records that the state store now holds the state rows
-    /// of all segments up to that segment number.
+    /// Returns a copy of the manifest with a new `store_mark`. The mark is a segment number. It records that the state
+    /// store (the on-disk B-tree of state rows) now holds the rows of all segments up to that number.
     pub fn absorbed(&self, store_mark: SegmentOrdinal) -> Result<Manifest> {
         Manifest { store_mark, ..self.clone() }.validate()
     }

@@ -18,13 +18,15 @@ pub enum Plant {
     /// A fault injected for testing. Like [`Plant::PowerCut`], but in addition seven out of eight journal syncs do
     /// nothing.
     DropSync = 2,
-    /// Like [`Plant::PowerCut`], but in addition appends are acknowledged before the journal is written and synced.
+    /// An injected bug that is like [`Plant::PowerCut`], but also acknowledges appends before the journal is written
+    /// and synced.
     AckBeforeQuorum = 3,
     /// Deduplication is skipped, so a resent message is stored again as a new message.
     SkipDedup = 4,
-    /// Leaving a group is ignored in visibility checks, so a former member can still see the group.
+    /// An injected bug: visibility checks ignore that a member has left a group, so a former member can still see the
+    /// group.
     IgnoreLeave = 5,
-    /// History reads return data that is up to a second old.
+    /// An injected bug: history reads return data that is up to a second old.
     StaleRead = 6,
     /// The first two messages of a protocol frame are swapped.
     ReorderPipeline = 7,

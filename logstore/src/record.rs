@@ -24,7 +24,7 @@ pub enum BodyPlace {
     Made,
     /// The record's body is in a segment file, and is read together with the record's header.
     Sealed,
-    /// Removed: recalled, erased, trimmed or expired.
+    /// The record's body was removed, because the message was recalled, erased or trimmed, or has expired.
     Removed,
 }
 

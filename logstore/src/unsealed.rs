@@ -15,9 +15,9 @@ use smallvec::SmallVec;
 use crate::id::{ConversationId, LogIndex, Ordinal, SeqId, ServerMsgId, TimeMs, UserId};
 use crate::record::{BodyPlace, RecordHead, RecordKind};
 
-/// The in-memory index entry of a record that is not yet in a segment. It holds the header fields that cannot be
-/// re-read from the log entry. For most records it also holds enough to compute unread counts without reading the log
-/// entry.
+/// The in-memory index entry of a record that is not yet in a segment. It holds those fields of the record's header
+/// that cannot be read back from the record's log entry. For most records, it also holds enough information to compute
+/// unread counts without reading the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Slot {
     /// The index of the log entry that holds the record.
@@ -64,8 +64,8 @@ impl Slot {
 impl UnreadCountEffect {
     fn from_head(head: &RecordHead) -> UnreadCountEffect {
         match head.kind {
-            // The effect of an edit is unknown until its entry is read, because the edited message may now mention
-            // somebody.
+            // How an edit affects the unread counts is unknown until its log entry is read, because the edited message
+            // may now mention somebody.
             RecordKind::EDIT => UnreadCountEffect::Unknown,
             kind if !kind.is_countable() => UnreadCountEffect::Nothing,
             kind if kind.has_extras() || head.body == BodyPlace::Removed => UnreadCountEffect::Unknown,

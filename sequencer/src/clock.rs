@@ -1,4 +1,4 @@
-//! The injectable wall clock.
+//! The wall clock, behind a trait so that tests can replace it.
 
 use logstore::id::TimeMs;
 

@@ -14,11 +14,11 @@ pub struct NodeHealth {
     pub sync_time: Option<Duration>,
     /// The number of segments that are quarantined because they are suspected of corruption.
     pub corrupt_segments: u32,
-    /// The number of quarantined segments for which a repair was attempted and failed.
+    /// The number of segments that were quarantined as corrupt, and for which a repair was attempted and failed.
     pub unrepaired_segments: u32,
     /// Whether a scrub (a check of all stored files) is running or has been requested.
     pub is_scrubbing: bool,
-    /// The number of files that the current or last scrub has checked.
+    /// The number of files that the current or last scrub (a check of all stored files for corruption) has checked.
     pub scrubbed_files: u32,
     /// The number of corrupt or missing files that the current or last scrub has found.
     pub scrub_findings: u32,

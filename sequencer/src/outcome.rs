@@ -97,7 +97,7 @@ pub enum Refusal {
     /// A limit has been reached on the number of members, of a user's periods of membership in a group, of sessions, or
     /// of pending reservations of account names.
     LimitReached,
-    /// There is a gap in the sequence numbers of the effects (cross-shard messages).
+    /// A cross-shard message (effect) arrived with a sequence number that skips one or more earlier messages.
     EffectGap,
     /// A `Merge` command has an invalid range. It must cover 2 to 64 whole segments of the same compaction level.
     MergeMisfit,

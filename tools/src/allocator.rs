@@ -23,8 +23,8 @@ use tokio::runtime::Handle;
 pub const IDLE_THREADS_END_AFTER: Duration = Duration::from_secs(1);
 
 const PURGE_INTERVAL: Duration = Duration::from_secs(2);
-/// Number of purge intervals between two mimalloc collections of a thread's heap. A collection takes about a
-/// millisecond.
+/// How often mimalloc reclaims the free memory in a thread's heap, as a number of purge intervals. Reclaiming takes
+/// about a millisecond.
 const PURGES_PER_HEAP_COLLECTION: u32 = 5;
 /// Allocations needed to trigger a heap collection: mimalloc's `generic_collect` option, plus the granularity of its
 /// counter.
@@ -34,7 +34,8 @@ const SLOW_PATH_ALLOCATION_BYTES: usize = 2048;
 /// Number of jobs started in the blocking thread pool each time its threads' heaps are cleaned up. As a result, an idle
 /// node keeps about half this many blocking threads alive.
 const BLOCKING_JOBS_PER_HEAP_CLEANUP: usize = 8;
-/// How long each heap collection job occupies its blocking-pool thread, so that the next job runs on another thread.
+/// How long each job that reclaims a thread's free heap memory keeps its blocking-pool thread busy. The wait forces the
+/// next job onto another thread.
 const HEAP_COLLECTION_JOB_DURATION: Duration = Duration::from_millis(10);
 
 static PURGE_COUNT: AtomicU32 = AtomicU32::new(0);

@@ -73,7 +73,7 @@ impl<R: BufRead> Lines<R> {
         std::str::from_utf8(self.line()).map_err(not_utf8)
     }
 
-    /// The number of the current line, or of the line that could not be read. The first is 1.
+    /// The number of the current line, or of the line that could not be read. Lines are numbered from 1.
     pub fn number(&self) -> u64 {
         self.number
     }

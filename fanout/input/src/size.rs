@@ -33,7 +33,7 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
     bytes.ok_or_else(|| format!("{text:?} does not fit in 64 bits"))
 }
 
-/// Returns a number's digits as an integer, and how many of them follow the decimal point.
+/// Parses a decimal number. Returns all its digits as one integer, and how many of them follow the decimal point.
 fn parse_decimal(number: &str) -> Option<(u128, u32)> {
     let number = number.strip_prefix('+').unwrap_or(number).replace('_', "");
     let (whole, fraction) = number.split_once('.').unwrap_or((&number, ""));

@@ -126,7 +126,7 @@ impl Issuer {
         }
     }
 
-    /// Verifies a token with the cached keys. `None` if none of them has signed it.
+    /// Verifies a token with the issuer's cached keys. Returns `None` if the token was not signed with any of them.
     fn verify(&self, token: &str, header: &Header) -> Option<Result<Claims, RequestError>> {
         let keys = self.keys.read().clone()?;
         let key = select_key(header, &keys)?;

@@ -48,8 +48,8 @@ pub(crate) trait RecordSource: Sync {
         TimeMs(0)
     }
 
-    /// Returns true if two things are known without reading the records in the range `span`: none of them mentions
-    /// `reader`, and all messages among them are from other users and have not been removed.
+    /// Returns true only if all of the following is known without reading the records in the range `span`: no record
+    /// mentions `reader`, all messages are from other users, and no message has been removed.
     fn is_all_unread_without_mentions(&self, _conversation: ConversationId, _span: Span, _reader: UserId) -> bool {
         false
     }

@@ -36,8 +36,9 @@ pub(crate) fn strip_stale_quotes<'a>(
     let Some(upkeep) = upkeep else { return };
     let now = if upkeep.lifetimes.is_empty() { TimeMs(0) } else { now() };
     for answer in answers {
-        // Check the quoted message's expiry using the reply's timestamp. The quoted message is older than the reply, so
-        // if it would have expired with the reply's timestamp, it has certainly expired.
+        // Use the reply's timestamp to check whether the quoted message has expired. The quoted message is older than
+        // the reply, so this can only overestimate its expiry time. If it has expired by this estimate, it has
+        // certainly expired.
         let time = answer.head.time;
         let is_gone = |seq| upkeep.has_removed(seq) || Lifetime::is_over(&upkeep.lifetimes, seq, time, now);
         if let Some(body) = without_quoted_text(answer.head.kind, &answer.body, &is_gone) {

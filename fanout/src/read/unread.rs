@@ -48,7 +48,7 @@ pub(crate) struct UnreadSpan {
     /// The conversation's running message counts (ordinals) at the start of the range (exclusive) and at its end
     /// (inclusive).
     ordinals: (Ordinal, Ordinal),
-    /// The number of others' messages in the range that are known to be recalled.
+    /// The number of messages in the range that other users sent and that are known to have been recalled.
     recalled: u64,
     /// The records in the range that the member has hidden, in ascending order.
     hidden: Vec<SeqId>,
@@ -92,7 +92,7 @@ impl UnreadSpan {
         self.count(user, id, &**sequencer.shard_of(id)).await
     }
 
-    /// Excludes messages that have been removed from the conversation from this range of unread messages.
+    /// Returns this range of unread messages, without the messages that have been removed from the conversation.
     pub fn less(self, user: UserId, upkeep: Option<&Upkeep>) -> UnreadSpan {
         let Some(upkeep) = upkeep.filter(|_| !self.range.spans().is_empty()) else { return self };
         let (below, head) = (self.ordinals.0.max(upkeep.floor.ordinal), self.ordinals.1);
@@ -107,7 +107,7 @@ impl UnreadSpan {
         }
     }
 
-    /// Returns an empty range, with nothing unread.
+    /// Returns an empty range of records, which means that there are no unread messages.
     pub fn nothing() -> UnreadSpan {
         UnreadSpan {
             range: VisibleRecords::default(),

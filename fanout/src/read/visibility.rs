@@ -129,7 +129,7 @@ impl VisibleRecords {
         self.spans.iter().find(|s| s.last > seq).map(|s| s.first.max(seq.next()))
     }
 
-    /// The last visible record before `seq`.
+    /// Returns the seq_id of the last visible record before `seq`.
     pub fn before(&self, seq: SeqId) -> Option<SeqId> {
         self.spans.iter().rev().find(|s| s.first < seq).map(|s| s.last.min(SeqId(seq.0 - 1)))
     }

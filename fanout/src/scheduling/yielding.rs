@@ -71,8 +71,9 @@ fn yield_thread_if_due(now: impl Fn() -> Instant, offer: impl FnOnce()) {
     if before >= NEXT_YIELD_AT.get() {
         offer();
         let after = now();
-        // Do not yield again for a while, but keep that period shorter than the time that each other thread just ran.
-        // Otherwise one long wait would make the threads hold the CPU longer on every turn.
+        // Do not yield again for a while. Keep that period shorter than the time for which each other thread ran during
+        // this yield. Otherwise, after one long wait, the threads would hold the CPU for longer and longer between
+        // yields.
         NEXT_YIELD_AT.set(after + (after - before).saturating_sub(SHORT_YIELD) / THREADS_PER_CPU);
     }
 }

@@ -37,7 +37,7 @@ pub struct Audit {
 pub struct StoredAuditEntry {
     /// The entry's position in the audit log, from 1.
     pub number: u64,
-    /// When the entry was stored. These times never decrease.
+    /// When the audit entry was stored. A later entry never has an earlier time.
     pub stored: TimeMs,
     /// The encoded entry.
     pub entry: Bytes,

@@ -26,7 +26,8 @@ use tokio::time::Instant;
 use super::Core;
 use crate::RequestError;
 
-/// Minimum time between two batches of rechecks on one node, and thus the maximum extra delay of a rejected request.
+/// Minimum time between two batches of rechecks on one node. A recheck repeats a failed validation against up-to-date
+/// state, so this is also the maximum extra delay before a request is rejected.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The start time of the latest batch of rechecks, which may be in the future. A recheck repeats a failed validation

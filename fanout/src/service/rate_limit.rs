@@ -28,7 +28,7 @@ struct OneSecondWindow<K> {
 }
 
 impl<K: Copy + Eq + Hash> RateLimiter<K> {
-    /// Creates a limiter that allows `most` per second for each key.
+    /// Creates a rate limiter that allows each key at most `most` actions per second.
     pub fn new(most: u64) -> RateLimiter<K> {
         RateLimiter { most, second: Mutex::new(OneSecondWindow { number: 0, taken: HashMap::new() }) }
     }

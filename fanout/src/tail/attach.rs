@@ -201,8 +201,8 @@ pub(super) async fn prefetch_subscription_state(
     }
 }
 
-/// Returns the conversations that changed after the cursor, newest first. They are sorted before their summaries are
-/// built, because summaries are large.
+/// Returns the conversations that changed after the client's sync cursor, newest first. Sorting happens before the
+/// conversations' summaries are built, because summaries are large.
 fn changed_conversations_newest_first<'a>(
     state: &StateView<'_>,
     user: UserId,

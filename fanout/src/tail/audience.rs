@@ -61,8 +61,8 @@ impl ShardSubscribers {
 
     /// Subscribes a connection. `groups` lists the user's current groups, each with the seq_id at which the membership
     /// began. If the user is already subscribed through another connection, the groups' subscriber lists are left
-    /// unchanged. The dispatcher already keeps the user's entries in those lists up to date, and `groups` may be newer
-    /// than what the other connections have been sent.
+    /// unchanged, for two reasons. The dispatcher already keeps the user's entries in those lists up to date, and
+    /// `groups` may include changes that the other connections have not been sent yet.
     pub fn announce(
         &mut self,
         listener: Listener,

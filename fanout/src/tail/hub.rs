@@ -86,8 +86,8 @@ impl Hub {
         self.audience.forget(gateway, users);
     }
 
-    /// Drops all subscribers. Used when log entries were evicted from memory before they were dispatched, because the
-    /// joins and leaves in them are then unknown.
+    /// Drops all subscribers. This is needed when log entries were evicted from memory before they were dispatched,
+    /// because any group joins and leaves in those entries are then unknown.
     pub fn reset(&mut self) {
         self.audience = ShardSubscribers::default();
         self.generation.0 += 1;
@@ -320,7 +320,7 @@ impl DeliveryBuilder<'_> {
         delivery.crowds.push((target..target + 1, crowd));
     }
 
-    /// Gives a record the same recipients as the previous one.
+    /// Assigns the recipients of the previous record to the record at `position`.
     fn reuse_previous_recipients(&mut self, position: u32) {
         for (_, delivery) in &mut self.deliveries {
             let target = delivery.targets.len() as u32;
@@ -353,8 +353,8 @@ impl DeliveryBuilder<'_> {
     }
 }
 
-/// Adds a connection to the recipients of the receipt `cursor`. Receipts are processed one at a time, so this receipt
-/// is either the last one in `receipts` or not listed yet.
+/// Adds a connection to the recipients of the receipt `cursor` (a member's updated read or delivered position).
+/// Receipts are processed one at a time, so this receipt is either the last one in `receipts` or not listed yet.
 fn push_receipt(
     receipts: &mut Vec<(CursorMoved, Range<u32>)>,
     connections: &mut Vec<ConnectionId>,

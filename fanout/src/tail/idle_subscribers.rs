@@ -32,8 +32,8 @@ use crate::yield_now;
 /// holds 4,000 users and can double in size in 0.1 ms.
 const LOCK_STRIPES: usize = 256;
 
-/// Each user's connections, each with the shards on which it is parked (idle, because the user has no conversation
-/// there).
+/// The parked connections of each user. A connection is parked (idle) on a shard if its user has no conversation there.
+/// Each connection is listed with the set of shards on which it is parked.
 type ParkedConnections = PrefetchMap<UserId, SmallVec<[(Listener, ShardMask); 1]>>;
 
 /// A node's idle subscribers. A connection is idle on each shard where its user has no conversation, and is tracked

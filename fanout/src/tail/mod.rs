@@ -97,7 +97,7 @@ pub struct Attachment {
 
 /// What one gateway must deliver for one applied log entry. The connection that sent a record (its `origin`) is listed
 /// as a recipient, so that every connection learns of every seq_id in a conversation. However, the gateway does not
-/// send it the record itself, because it already gets the response to its send request.
+/// send the record back to that connection, which gets the response to its send request instead.
 #[derive(Clone, Debug)]
 pub struct Delivery {
     /// The shard.
@@ -109,8 +109,8 @@ pub struct Delivery {
     /// The recipient lists of all `targets` and `receipts`, one after another. Each of those refers to its list by an
     /// index range.
     pub connections: Vec<ConnectionId>,
-    /// The records that go to all subscribers of a large group. Each item is an index range in `targets` and that
-    /// group's subscriber list. These records do not use `connections`.
+    /// The records that go to all subscribers of a large group. Each item has two parts: the range of those records'
+    /// indexes in `targets`, and the group's subscriber list. These records do not use `connections`.
     pub crowds: Vec<(Range<u32>, Arc<LargeGroupSubscribers>)>,
     /// Delivery and read receipts, each with its recipients (a range of `connections`).
     pub receipts: Vec<(CursorMoved, Range<u32>)>,
@@ -263,7 +263,8 @@ impl Tails {
         Arc::new(Tails { tails, idle, sinks, others, presences, clock, limits, stop, tasks })
     }
 
-    /// Whether every shard's Bloom filter of its members is complete. Until then, subscribing a connection costs more.
+    /// Whether every shard has finished building the Bloom filter of its members. Until then, subscribing a connection
+    /// is more expensive.
     pub fn is_surveyed(&self) -> bool {
         self.idle.gaps.shard_mask() == ShardMask::default()
     }

@@ -48,9 +48,9 @@ impl RecipientRestrictions {
     }
 }
 
-/// Like [`RecipientRestrictions::receipt_restrictions`], for receipts that are forwarded before they are in the log.
-/// This version never waits for a disk read. If the account that it must check is not in memory, the other members get
-/// the receipt only after the receipt is replicated.
+/// Like [`RecipientRestrictions::receipt_restrictions`], but for receipts that are forwarded before they are in the
+/// log. This version never waits for a disk read. If the account that it must check is not in memory, the receipt is
+/// not forwarded early, and the other members get it only once it is replicated.
 pub(super) fn forwarded_receipt_restrictions(
     sequencer: &Sequencer,
     cursors: &[CursorMoved],
@@ -83,8 +83,8 @@ async fn receipt_restrictions(tail: &ShardTail, cursors: &[CursorMoved]) -> Smal
     cursors.iter().zip(are_pushed).map(others).collect()
 }
 
-/// Returns the list of blocked users who must not get this receipt. For a 1:1 conversation the list is empty, because
-/// whether the peer gets the receipt was already decided from the conversation's state.
+/// Returns the blocked users to whom this receipt must not be sent. For a 1:1 conversation the list is empty, because
+/// the conversation's state was already used to decide whether the other user gets the receipt.
 fn blocked_users_for_receipt(moved: &CursorMoved, blocks_of: impl FnOnce(UserId) -> Option<Blocks>) -> Option<Blocks> {
     if is_group(moved.conversation) { blocks_of(moved.user) } else { Some(Blocks::default()) }
 }

@@ -36,9 +36,10 @@ use super::{GatewayId, Hub, Listener, ShardMask, ShardTail, Tails};
 const USERS_PER_READ: usize = 64;
 /// How many of a resuming gateway's connections are subscribed before the task yields. That is about 0.1 ms of work.
 const CONNECTIONS_PER_YIELD: usize = 256;
-/// How long a gateway that has switched to this node waits for this replica to catch up, before resuming its
-/// connections. The wait is needed because after a leader fails, replicas learn the commit index only from the next
-/// leader. Making the connections resubscribe would not be faster, because they would need the same wait.
+/// How long a gateway that has switched to this node waits for this replica to catch up before its connections are
+/// resumed. The wait is needed because, after a leader fails, replicas learn the commit index only from the next
+/// leader. Making the connections resubscribe would not be faster, because they would also have to wait for the
+/// replica.
 const RESUME_WAIT: Duration = Duration::from_secs(3);
 
 /// A gateway's connections that were subscribed on another node and are resuming on this one.
@@ -115,8 +116,8 @@ impl ShardTail {
         let hub = self.rebuild_subscriptions_at_index(resume, after).await.ok_or_else(missed)?;
         let (done, joined) = oneshot::channel();
         let mut joining = ResumingConnections { gateway: resume.gateway, hub, upto: after, done };
-        // Do most of the catching up in this task, because all other subscribers must wait while the dispatcher
-        // delivers the remaining entries.
+        // Do most of the catching up in this task. The dispatcher delivers whatever entries remain, and all other
+        // subscribers must wait while it does so.
         joining.catch_up(self, self.last_dispatched(), sinks).await?;
         self.joining.send(joining).await.map_err(|_| missed())?;
         joined.await.unwrap_or_else(|_| Err(missed()))
@@ -199,9 +200,9 @@ impl ResumingConnections {
         let ResumingConnections { gateway, hub: joining, done, .. } = self;
         let joined = caught_up.map(|()| {
             let mut hub = tail.hub.lock();
-            // The gateway may be unregistering. Unregistering removes it from `sinks` first, and then removes its
-            // connections from the subscription hub. Checking `sinks` while holding the hub's lock therefore ensures
-            // that none of its connections stay subscribed.
+            // The gateway may be unregistering at the same time. That first removes it from `sinks`, and then removes
+            // its connections from the hub, which holds all subscriptions. Checking `sinks` while holding the hub's
+            // lock therefore ensures that no connection of an unregistered gateway stays subscribed.
             if sinks.has(gateway) {
                 hub.take_in(joining);
             }

@@ -15,8 +15,8 @@ use logstore::id::{TimeMs, UserId};
 
 use super::{Presence, PresenceStatus, Presences};
 
-/// The maximum number of users who may watch one user's presence. Presence is of little use for someone with more
-/// watchers, so beyond this the watcher with the oldest request is dropped.
+/// The maximum number of users who may watch one user's presence. Beyond this, the watcher with the oldest request is
+/// dropped. Presence is of little use for a user with more watchers than this.
 const WATCHERS_MAX: usize = 1000;
 /// How many watchers (users who subscribe to others' presence) have their expired subscriptions removed in one batch. A
 /// batch blocks all other presence operations.
@@ -35,7 +35,8 @@ pub struct Watches {
 /// A user whose presence is being watched.
 #[derive(Debug, Default)]
 struct WatchedUser {
-    /// The users who watch this user's presence, ordered by when they last asked to, oldest first.
+    /// The users who are subscribed to this user's presence, ordered by the time of their latest subscription request,
+    /// oldest first.
     by: Vec<UserId>,
     told: Option<PresenceStatus>,
 }

@@ -13,7 +13,8 @@ use prost_reflect::FieldDescriptor;
 
 use crate::operation::FIELD_LIMITS;
 
-/// The limit that bounds a field. `None` if clients never write the field, or it has a fixed length.
+/// Returns the name of the size limit that applies to a field. `None` if clients never write the field, or it has a
+/// fixed length.
 pub fn limit_of(field: &FieldDescriptor) -> Option<&'static str> {
     let name = (field.parent_message().name(), field.name());
     FIELD_LIMITS.iter().find(|(message, field, _)| (*message, *field) == name).map(|(.., limit)| *limit)

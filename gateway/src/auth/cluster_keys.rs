@@ -19,7 +19,8 @@ impl ClusterKeys {
         ClusterKeys(RwLock::new(Arc::new(VerifyingRing::new(keys))))
     }
 
-    /// Replaces all keys. Only the new ones are accepted from now on.
+    /// Replaces all the public keys that verify tokens. From now on, only tokens that verify with the new keys are
+    /// accepted.
     pub fn learn(&self, keys: &PublicKeys) {
         *self.0.write() = Arc::new(VerifyingRing::new(keys));
     }

@@ -50,8 +50,8 @@ impl KeyRing {
     }
 
     /// Verifies a credential and returns its claims. The credential is an access token, an admin token, or a short
-    /// proof that a token was verified earlier. If it is a token, also returns a proof that can be presented in its
-    /// place later.
+    /// proof that a token was verified earlier. For a token, also returns such a proof, which can later be presented
+    /// instead of the token.
     pub fn verify_proof(&self, proof: &[u8], now: TimeMs) -> Result<(Claims, Option<Bytes>), TokenError> {
         if proof.len() == TOKEN_PROOF_BYTES {
             return Ok((self.passes.read(proof, now)?, None));

@@ -91,7 +91,7 @@ impl ProofKeys {
             }
             _ => return Err(TokenError),
         };
-        // The tag is compared as one integer, so timing does not reveal how much of it matched.
+        // Compare the HMAC tag as a single integer, so that timing does not reveal how much of it matched.
         let is_ours = self.0.iter().any(|key| key.is_for_role(role) && key.hmac_tag(whole) == tag);
         let [user, session, sign_outs, expires]: [u64; 4] = std::array::from_fn(|_| said.get_u64());
         let is_over = now.0 >= expires.saturating_add(CLOCK_SKEW_SECONDS_MAX * 1000);

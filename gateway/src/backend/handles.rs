@@ -54,7 +54,7 @@ pub(crate) trait GatewayHandle: TailSink {
     /// Current number of connections.
     fn connections(&self) -> usize;
 
-    /// Total number of messages that the gateway has sent and delivered so far.
+    /// Total number of messages that have passed through the gateway so far, counting both sends and deliveries.
     fn messages(&self) -> u64;
 
     /// Looks up a connection that is still open.

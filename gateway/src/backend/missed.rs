@@ -6,7 +6,7 @@ use sequencer::Record;
 
 use crate::wire::row::Row;
 
-/// The response to a subscription.
+/// The response to a subscription: the data that the connection has missed on a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Missed {
     /// The log index at which the subscription took effect. All later entries arrive through live delivery.

@@ -123,7 +123,7 @@ pub struct Config {
     pub limits: Limits,
 }
 
-/// A role of a process.
+/// A role that a process can be configured to run, such as core or gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RoleName {
@@ -215,7 +215,7 @@ pub struct GatewayConfig {
 }
 
 impl GatewayConfig {
-    /// Lists all configured core nodes, for messages.
+    /// Lists all configured core nodes as text, for use in log and error messages.
     pub fn describe_cores(&self) -> String {
         self.cores.iter().map(ToString::to_string).chain(self.core_hosts.clone()).collect::<Vec<_>>().join(", ")
     }

@@ -157,8 +157,8 @@ impl Directory {
         }
     }
 
-    /// Returns one completed upload from each subdirectory, so at most 256. The result is empty only if there are no
-    /// completed uploads.
+    /// Returns a sample of the completed uploads: one from each subdirectory, so at most 256. The result is empty only
+    /// if there are no completed uploads.
     pub(crate) fn sample(&self) -> io::Result<Vec<MediaId>> {
         let mut sample = Vec::new();
         for subdirectory in self.disk.list_dirs(COMPLETED_DIR)? {

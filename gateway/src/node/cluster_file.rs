@@ -1,7 +1,8 @@
-//! `cluster.toml`: the cluster's nodes at the time when this node joined it. `peers.toml` has later changes.
+//! `cluster.toml` lists the cluster's nodes at the time when this node joined. Later changes are stored in
+//! `peers.toml`.
 //!
-//! Invariant: the file is written before the node's identity, so a cluster member never
-//! starts as a single node.
+//! Invariant: this file is written before the node's identity file, so a crash can never cause a cluster member to
+//! start as a standalone node.
 
 use super::data_dir::{DataDir, DataDirError, Identity, io, new_history, owner_of_this_process, write_synced};
 use std::path::Path;

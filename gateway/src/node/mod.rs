@@ -423,7 +423,7 @@ impl PreparedNode {
     /// Builds the in-process request backend (`LocalCore`) on top of the shards, and starts its background tasks.
     fn core(&self, sequencer: &Arc<Sequencer>, credentials: &Credentials) -> Result<Arc<LocalCore>, StartError> {
         let (config, node, http_addr) = (&self.config, self.identity.node, self.http_addr);
-        // Use the cluster's clock, not this machine's, because its time is sent to clients.
+        // Use the cluster's clock, not this machine's, because the time from this clock is sent to clients.
         let clock = sequencer.clock();
         let limits = Arc::new(config.limits.clone());
         let services = Arc::new(Services::new(sequencer.clone(), limits.clone()));

@@ -1,7 +1,8 @@
 //! Compares the address on which a node listens for its peers with the address that the peers use to connect to it.
 //!
-//! Invariant: if the two addresses differ, the node keeps running. From format level 5 on it tells its peers the new
-//! address. Otherwise it only reports the difference, because a proxy may forward from one address to the other.
+//! Invariant: if the two addresses differ, the node keeps running. At storage format level 5 or higher, it tells its
+//! peers the new address. At lower levels it only reports the difference, because a proxy may forward from one address
+//! to the other.
 
 use std::net::SocketAddr;
 use std::time::Duration;

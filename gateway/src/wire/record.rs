@@ -194,7 +194,7 @@ pub fn put_element(out: &mut BytesMut, head: &RecordHead, body: &[u8]) {
     encode_record_with_kind_fields(out, head, body, KindFields::of(head, body));
 }
 
-/// Like `put_element`, for a message that has edits or reactions.
+/// Like `put_element`, but encodes a message together with its edits or reactions (`changes`).
 pub fn put_changed(out: &mut BytesMut, head: &RecordHead, body: &[u8], changes: &Changes) {
     encode_record_with_kind_fields(
         out,

@@ -26,7 +26,8 @@ number! {
 }
 
 impl ShardId {
-    /// The meta shard, which holds the cluster map. It owns no buckets and issues no message ids.
+    /// The meta shard, which holds the cluster map. It stores no conversations (it owns no hash buckets) and issues no
+    /// message ids.
     pub const META: ShardId = ShardId(u16::MAX);
 }
 

@@ -22,7 +22,7 @@ pub struct EntriesWriter<W> {
     compressor: Compressor<'static>,
     /// The log index of the last entry added.
     last: LogIndex,
-    /// Where the next block begins.
+    /// The file offset at which the next block begins.
     offset: u64,
     raw: Vec<u8>,
     count: u32,

@@ -84,7 +84,7 @@ pub enum Error {
         shard: ShardId,
         /// The log index just before the segment's first entry.
         after: LogIndex,
-        /// The segment's last entry.
+        /// The index of the segment's last log entry.
         upto: LogIndex,
     },
     /// A segment that a manifest lists is missing.

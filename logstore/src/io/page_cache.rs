@@ -19,9 +19,9 @@ use crate::plants::{Plant, is_planted};
 /// When the deliberately injected bug that skips fsyncs is enabled, only one in this many fsyncs of a journal file is
 /// performed.
 const SYNCS_PER_REAL_SYNC: u64 = 8;
-/// The injected bug never drops a sync of data below this offset, where a file's header and checkpoint are. Recovery
-/// rejects a file that lacks them, so dropping those syncs would cause an error instead of the wrong result that the
-/// bug is meant to cause.
+/// The injected bug that skips fsyncs never skips one for data below this offset, where a journal file's header and
+/// checkpoint are. The bug is meant to cause a wrong result. Losing the header or checkpoint would cause an error
+/// instead, because recovery rejects a file that lacks them.
 const SKIPPED_SYNC_OFFSET_MIN: u64 = 8 << 10;
 
 /// A disk that keeps unsynced writes in this process's memory.
@@ -115,7 +115,7 @@ impl CachedFile {
         files.iter().filter(|file| file.is_journal).try_for_each(|file| file.flush(&mut file.unsynced.lock()))
     }
 
-    /// Whether the bug that tests can inject turns this sync into a no-op.
+    /// Whether a bug injected by a test makes this fsync do nothing.
     fn should_skip_sync(&self) -> bool {
         let number = self.syncs.fetch_add(1, Ordering::Relaxed);
         let is_of_blocks = || self.unsynced.lock().iter().all(|&(offset, _)| offset >= SKIPPED_SYNC_OFFSET_MIN);

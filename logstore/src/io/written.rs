@@ -103,8 +103,8 @@ impl Parts {
         Parts { most: part, some: (part, 0) }
     }
 
-    /// Splits one write between two categories: `bytes` bytes count towards the category `part`. All other bytes, and
-    /// the write call itself, count towards the category `most`.
+    /// Splits the accounting of one write between two categories. The category `part` is charged `bytes` bytes. The
+    /// category `most` is charged all other bytes, and the write call itself.
     pub fn but(most: Part, bytes: u64, part: Part) -> Parts {
         Parts { most, some: (part, bytes) }
     }

@@ -29,7 +29,7 @@ const MAGIC: [u8; 4] = *b"SKBL";
 /// The kind of a journal block, which says what the block is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BlockKind {
-    /// The frames of one group commit.
+    /// A block that holds the frames of one group commit (operations that share one fsync).
     Commit,
     /// The first block of a file: the state of each shard at the time the file was started.
     Checkpoint,

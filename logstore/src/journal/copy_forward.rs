@@ -111,7 +111,7 @@ impl CopyForwardQueue {
         }
     }
 
-    /// Size in bytes of the next copy to be written.
+    /// Size in bytes of the next log entry that is waiting to be copied from an old journal file.
     pub fn next_bytes(&self) -> Option<usize> {
         self.read.front().map(Copy::frame_bytes)
     }
@@ -189,8 +189,9 @@ impl State {
     }
 }
 
-/// Starts a job that reads the entries to be copied out of the oldest journal file, unless there are none or enough
-/// have been read. The writer must call this between two blocks, when no write is in flight.
+/// Starts a job that reads the entries to be copied out of the oldest journal file. Does nothing if there are no such
+/// entries, or if enough have already been read ahead. The writer must call this between two blocks, when no write is
+/// in flight.
 pub(crate) fn read_ahead(shared: &Arc<Shared>) {
     let late = {
         let mut state = shared.state.lock();

@@ -25,7 +25,8 @@ impl EntriesBeforeOldestFile {
         EntriesBeforeOldestFile { range, found: BTreeMap::new() }
     }
 
-    /// Whether the entry at `index` is still needed and was first written to a journal file that no longer exists.
+    /// Whether the log entry at `index` is still needed, and was originally written to a journal file that no longer
+    /// exists.
     pub fn contains(&self, index: LogIndex) -> bool {
         self.range.contains(&index.0)
     }
@@ -35,13 +36,13 @@ impl EntriesBeforeOldestFile {
         self.found.insert(index.0, location);
     }
 
-    /// Removes entries from `index` on.
+    /// Stops tracking the log entries from `index` on, because they were truncated.
     pub fn truncate_from(&mut self, index: LogIndex) {
         self.range.end = self.range.end.min(index.0);
         self.found.split_off(&index.0);
     }
 
-    /// Removes entries up to and including `index`.
+    /// Stops tracking the log entries up to and including `index`, because they were purged.
     pub fn purge_upto(&mut self, index: LogIndex) {
         let first = index.0.saturating_add(1);
         self.range.start = self.range.start.max(first);
@@ -60,7 +61,7 @@ impl EntriesBeforeOldestFile {
         (next < self.range.end).then(|| next..=self.range.end - 1)
     }
 
-    /// Builds an index of the old entries that were found as copies, followed by the newer entries in `after`.
+    /// Builds an index of the older log entries for which a copy was found, followed by the newer entries in `after`.
     pub fn into_index(self, after: EntryIndex) -> EntryIndex {
         if self.found.is_empty() {
             return after;

@@ -34,7 +34,8 @@ const _: () =
     assert!(size_of::<Location>() == 24, "a Location must stay 24 bytes, so that a million entries take 24 MB");
 
 impl Location {
-    /// The location of an entry that is queued but not yet synced. The entry has no position yet and stays in memory.
+    /// Creates the location of a log entry that is queued but not yet synced. Such an entry has no position in a
+    /// journal file yet, and stays in memory.
     pub fn pending(term: Term, len: u32, round: u32) -> Location {
         Location { term, file: 0, offset: 0, len, round }
     }

@@ -33,7 +33,7 @@ pub struct JournalOptions {
     pub zero_recycled: bool,
     /// A random seed for file salts, which the caller obtains from the operating system.
     pub salt_seed: u64,
-    /// The executor that prepares files.
+    /// The executor that runs the jobs which prepare journal files for later use.
     pub executor: Executor,
 }
 

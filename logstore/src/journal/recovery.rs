@@ -62,7 +62,7 @@ pub(super) type BlockVisitor<'a> = &'a mut dyn FnMut(&BlockHeader, &[u8]) -> Res
 struct FileEnd {
     last_block: u64,
     offset: u64,
-    /// The length of the torn block at `offset`, if there is one.
+    /// The length of the partly written (torn) block at `offset`, if there is one.
     torn: Option<u32>,
 }
 
@@ -125,8 +125,8 @@ fn open_journal_files(disk: &dyn Disk) -> Result<(Vec<OpenedFile>, Vec<SetAside>
     Ok((found, aside))
 }
 
-/// Opens a journal file. A file gets its final name only after its header is synced, so a header that does not verify
-/// is corrupt, and an unknown amount of data may be lost with it.
+/// Opens a journal file. A file gets its final name only after its header is synced, so an invalid header cannot be an
+/// interrupted write. It means corruption, and an unknown amount of data may have been lost.
 pub(super) fn open_journal_file(disk: &dyn Disk, number: u32) -> Result<OpenedFile> {
     let ready = open_with_header(disk, number)?;
     let before = read_previous_file_end(&mut Scan::new(ready.head, &*ready.file))?;
@@ -185,8 +185,8 @@ fn read_previous_file_end(scan: &mut Scan<'_>) -> Result<Option<Position>> {
     }
 }
 
-/// Checks that no journal file is missing: each file must name the file before it as its predecessor. Only the oldest
-/// file may name one that has been recycled.
+/// Checks that no journal file is missing: the predecessor that each file records must be the file before it in `used`.
+/// Only the oldest file may have a predecessor that has been recycled.
 pub(super) fn check_no_file_is_missing(used: &[OpenedFile]) -> Result<()> {
     for pair in used.windows(2) {
         let (expected, found) = (pair[1].before.map(|before| before.file), pair[0].ready.head.number);
@@ -198,7 +198,8 @@ pub(super) fn check_no_file_is_missing(used: &[OpenedFile]) -> Result<()> {
     Ok(())
 }
 
-/// Replays all files. Also returns the length of the final block if its write was torn.
+/// Replays all journal files. If the final block was only partly written (a torn write), the result includes that
+/// block's length.
 pub(super) fn replay_all(
     used: &[OpenedFile],
     visit: BlockVisitor<'_>,

@@ -148,9 +148,9 @@ impl ReplayedShard {
         Ok(())
     }
 
-    /// Replays an entry that was copied from an older file. Only live entries are copied, so the copy comes after every
-    /// frame that could have removed the entry. A copy therefore either replaces an identical entry, or supplies an
-    /// entry from before the oldest file. It never replaces a later entry.
+    /// Replays a log entry that was copied from an older journal file. Only entries that are still in the log are
+    /// copied, so the copy comes after every frame that could have removed the entry. A copy therefore either replaces
+    /// an identical entry, or supplies an entry whose original file no longer exists. It never replaces a later entry.
     pub(super) fn copy(&mut self, head: &FrameHeader, at: Position) -> std::result::Result<(), InconsistentBlock> {
         let (index, copied) = (head.id.index, Location::at(at, head.id.term, head.len));
         match self.index.get(index) {
@@ -231,7 +231,7 @@ impl ReplayedShard {
 pub(crate) struct BadBlockContext {
     /// For each shard, the index of its first log entry in the journal blocks that follow the corrupt block.
     first_after: HashMap<ShardId, LogIndex>,
-    /// The shards that have intact frames in the bad block.
+    /// The shards that have intact frames inside the corrupt journal block.
     inside: Vec<ShardId>,
 }
 

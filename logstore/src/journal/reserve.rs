@@ -49,7 +49,7 @@ pub(crate) struct Files {
     /// Whether an fsync of the journal's directory has failed after a change to it. That fsync is retried before any
     /// other step.
     pub unsynced_names: bool,
-    /// Whether a job that prepares files is running.
+    /// Whether a background job that prepares journal files for later use is running.
     pub preparing: bool,
     /// Whether recycled journal files must be overwritten with zeros before reuse.
     pub zeroes: bool,
@@ -106,8 +106,8 @@ pub(crate) struct ReadyFile {
 }
 
 impl Files {
-    /// Whether the journal has space for more appends: preparing new files has not failed, or at least `reserve` files
-    /// are ready.
+    /// Whether the journal has space for more appends. It does unless preparing a new file has failed and fewer than
+    /// `reserve` prepared files are left.
     pub fn has_room(&self, reserve: usize) -> bool {
         self.failure.is_none() || self.ready.len() >= reserve
     }
@@ -163,10 +163,10 @@ impl Files {
         self.ready.len() >= reserve && self.retired.is_empty() && !self.unsynced_names && clean
     }
 
-    /// The maximum number of files kept ready for future writes. Files that are no longer needed are recycled as ready
-    /// files up to this number. Shards flush their entries to segments at about the same time, which frees many files
-    /// at once, and those files will be needed again before the next flush. While files are being zeroed, only the
-    /// files that are certain to be needed are kept.
+    /// The maximum number of journal files kept ready for future writes. Up to this number, files that are no longer
+    /// needed are recycled as ready files. Keeping them helps because shards flush their entries to segments at about
+    /// the same time. That frees many files at once, which will be needed again before the next flush. If recycled
+    /// files must be overwritten with zeros, only those that are certain to be needed are kept.
     fn spare_files_max(&self, reserve: usize) -> usize {
         if self.zeroes { reserve } else { reserve + reserve.max(self.peak.saturating_sub(self.used.len())) }
     }
@@ -282,7 +282,7 @@ enum PrepareStep {
     SyncNames,
 }
 
-/// A failed file preparation action and the cleanup that it requires.
+/// A failed step in preparing a journal file, and the cleanup that the failure requires.
 struct FailedStep {
     error: Box<Error>,
     /// The journal file that this action failed to rename or remove.

@@ -31,8 +31,9 @@ pub(crate) struct TailCache {
 /// A queue of cached log entries is not shrunk to free memory if its capacity is at most this value.
 const CAPACITY_MIN: usize = 256;
 
-/// Purged and truncated appends are removed from the eviction queue `order` in bulk, which amortizes the cost. That
-/// happens once the queue's length exceeds twice the number of cached entries plus this number.
+/// A threshold for cleaning up the eviction queue `order`. Appends that were purged or truncated are removed from it in
+/// bulk, to amortize the cost. That happens once the queue is longer than twice the number of cached entries plus this
+/// threshold.
 const STALE_APPENDS_MIN: usize = 64;
 
 struct CachedAppend {

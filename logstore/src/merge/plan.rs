@@ -20,7 +20,8 @@ pub struct MergePolicy {
     pub seals_max: usize,
     /// The number of consecutive merged segments of the same level that are merged into one segment of the next level.
     pub merges_min: usize,
-    /// The highest compaction level that large segments reach. Each level rewrites all data once more.
+    /// The highest compaction level to which large segments are merged. Each additional level means that all data is
+    /// rewritten once more.
     pub level_max: Level,
     /// Segments at `level_max` or above are still merged if the result is at most this many bytes, because keeping many
     /// small files costs more than rewriting them.

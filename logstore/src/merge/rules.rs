@@ -26,7 +26,7 @@ pub struct DropRules {
     pub heads_above: Option<LogIndex>,
     /// For each conversation, the lifetimes after which its messages expire.
     pub lifetimes: BTreeMap<ConversationId, Vec<Lifetime>>,
-    /// The log time against which expiry is evaluated.
+    /// The time, on the log's clock, that decides which messages have expired.
     pub now: TimeMs,
 }
 

@@ -40,9 +40,9 @@ pub struct NewSegment<'a> {
     /// A callback that finds the next older segment that holds a conversation. Called once for each conversation.
     pub previous: &'a Previous<'a>,
     /// Input for the segment's heads table, which lists each conversation's newest record. `None` if this segment gets
-    /// no such table. The input has each conversation's newest record before this segment, so it is empty for the first
-    /// segment. It comes from the most recent earlier heads table, updated with the conversations of the segments
-    /// written since.
+    /// no such table. The input lists each conversation's newest record before this segment, so it is empty for the
+    /// first segment. It is built from the last heads table that was written, updated with the segments written after
+    /// that table.
     pub heads: Option<CarriedHeads<'a>>,
     /// A callback for throttling writes. It is called before each write with the number of bytes.
     pub pace: &'a mut Pace<'a>,
@@ -244,7 +244,8 @@ fn block_section_extent(section: Section, offset: u64, end: u64, count: u64) -> 
     SectionExtent { section, offset, len: end - offset, count, crc: 0 }
 }
 
-/// The zero-length file sections of a segment that has no heads table (the table of each conversation's newest record).
+/// Returns the empty file sections that a segment has in place of a heads table (the table of each conversation's
+/// newest record) when it has no such table.
 fn empty_newest_record_table_extents(seed: u64, offset: u64) -> [SectionExtent; 2] {
     [Section::Heads, Section::HeadsRestarts].map(|section| SectionExtent {
         section,

@@ -98,7 +98,7 @@ impl BlockCache {
         }
     }
 
-    /// Changes the capacity, and evicts down to it.
+    /// Changes the cache's capacity in bytes, and evicts entries until the cache fits.
     pub fn set_capacity(&self, bytes: u64) {
         self.blocks.set_capacity(bytes);
     }

@@ -56,8 +56,9 @@ impl Quarantine {
         copies.push_back((offset, bytes));
     }
 
-    /// Handles a read of `len` bytes at `offset` that failed with `error`. Quarantines the file, and returns the result
-    /// of `verify` for the first copy that it accepts. Returns `error` if there is no such copy.
+    /// Handles a read of `len` bytes at `offset` that failed with `error`. Quarantines the segment file, and then
+    /// checks other copies of those bytes with `verify`. Returns the result of `verify` for the first copy that passes,
+    /// or `error` if none does.
     pub(super) fn quarantine_and_read_intact_copy<T>(
         &self,
         (offset, len): (u64, usize),

@@ -102,7 +102,7 @@ impl Arriving {
         remove_if_exists(&*self.disk, &self.path)
     }
 
-    /// Removes the partially received file.
+    /// Removes the partially received file of the segment `info`.
     pub fn forget(disk: &dyn Disk, info: &SegmentInfo) -> Result<()> {
         remove_if_exists(disk, &temp_path(info))
     }
@@ -129,8 +129,8 @@ impl SegmentSet {
         for info in manifest.segments().iter().filter(|info| !self.manifest.segments().contains(info)) {
             let (from, to) = (temp_path(info), info.path());
             match self.disk.rename(&from, &to) {
-                // Either the file has already been renamed, or opening the segment later will report that it is
-                // missing.
+                // Ignore a missing file. Either it has already been renamed, or the error will be reported later, when
+                // the segment is opened.
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 renamed => renamed.context("rename", &from)?,
             }

@@ -11,7 +11,7 @@ pub struct ContactView {
     pub friendship: Friendship,
     /// Whether the contact is blocked.
     pub is_blocked: bool,
-    /// The user's own name for the contact.
+    /// The private nickname that the user has given to the contact.
     pub remark: String,
     /// Whether the user has starred the contact.
     pub is_starred: bool,
@@ -90,10 +90,10 @@ pub enum WhoMayWrite {
 /// A user's policy on who can see their presence. Users whom they have blocked can never see it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum WhoSees {
-    /// Anyone who may send direct messages to the user.
+    /// The user's presence is visible to anyone who may send them direct messages.
     #[default]
     WhoMayWrite,
-    /// The user's friends, whether or not they may send the user direct messages.
+    /// The user's presence is visible to their friends, whether or not those friends may send them direct messages.
     Friends,
     /// Nobody.
     Nobody,

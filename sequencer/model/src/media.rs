@@ -38,7 +38,7 @@ pub struct Download {
     pub request: SignedRequest,
 }
 
-/// An HTTP request that its holder may make without a token until it expires.
+/// A presigned HTTP request. Until it expires, anyone who has it may send it without an access token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedRequest {
     /// GET or PUT.
@@ -51,7 +51,7 @@ pub struct SignedRequest {
     pub expires: TimeMs,
 }
 
-/// How long an upload may take, provided that it began before its signed request expired.
+/// The maximum duration of an upload. The upload must begin before its signed upload request expires.
 pub const UPLOAD_TAKES: Duration = Duration::from_secs(3600);
 
 /// The header in which a node's local store reports how many bytes of an upload it already has.

@@ -28,8 +28,8 @@ pub struct Marks {
     pub archived: bool,
     /// Whether the conversation is shown as unread regardless of the read cursor. Cleared when that cursor moves.
     pub unread: bool,
-    /// Hides the conversation from the member's conversation list until it has this many messages in total. The total
-    /// includes only the kinds of message that can be unread.
+    /// The conversation is hidden from the member's conversation list until its total message count reaches this
+    /// number. Only the kinds of message that can count as unread are included in the total.
     pub hidden_below: Ordinal,
 }
 

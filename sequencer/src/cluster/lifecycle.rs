@@ -33,9 +33,10 @@ pub(crate) fn advance(map: &ClusterMap, is_down: impl Fn(NodeId) -> bool) -> Clu
     placement::recompute_replica_placement(next)
 }
 
-/// Returns the updated cluster map after the node of `replica` reports that it has completed the state `finished`. A
-/// joining node has then caught up, and a draining node is drained. A report about an earlier state, or from an earlier
-/// generation of the node's replicas, changes nothing.
+/// Returns the updated cluster map after the node of `replica` reports that it has completed the work of the state
+/// `finished`. For a joining node this means that it has caught up, and for a draining node that it is drained. A
+/// report changes nothing if it is about an earlier state, or comes from replicas that the node has since replaced (an
+/// earlier generation).
 pub(crate) fn report(map: &ClusterMap, replica: ReplicaId, finished: NodeState) -> ClusterMap {
     let mut next = map.clone();
     if let Some(record) = next.node_mut(replica.node()).filter(|record| record.replica() == replica) {

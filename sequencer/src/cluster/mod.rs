@@ -55,7 +55,7 @@ pub(crate) struct Health {
     pub(crate) answering: BTreeSet<NodeId>,
     /// The nodes whose disk is full.
     pub(crate) full: BTreeSet<NodeId>,
-    /// The meta shard's voter, if it has only one.
+    /// The only Raft voter of the meta shard (which holds the cluster map), or `None` if it does not have exactly one.
     pub(crate) sole_voter: Option<ReplicaId>,
 }
 

@@ -16,7 +16,7 @@ use crate::rpc::ClusterNode;
 /// Maximum number of voters of the meta shard, which holds the cluster map. Five voters tolerate two failures.
 const META_VOTERS_MAX: usize = 5;
 
-/// The first map of a cluster, whose nodes are its founders.
+/// Creates the initial cluster map of a new cluster, from its founding nodes.
 pub(crate) fn found(nodes: &[ClusterNode], shards: u16) -> ClusterMap {
     let record = |founder: &ClusterNode| NodeRecord {
         node: founder.node,
@@ -42,12 +42,14 @@ pub(crate) fn found(nodes: &[ClusterNode], shards: u16) -> ClusterMap {
     map
 }
 
-/// Gives the map a new plan if its nodes call for other voters or learners than those of its current plan.
+/// Updates the cluster map's replica placement plan if the nodes' states now require different voters or learners than
+/// the current plan has.
 pub(crate) fn recompute_replica_placement(map: ClusterMap) -> ClusterMap {
     replan_with_sole_voter(map, None)
 }
 
-/// Like [`recompute_replica_placement`]. `sole_voter` is set if the shards still have one voter, although the plan may call for more.
+/// Like [`recompute_replica_placement`], but starts from the shards' actual voter instead of the planned voters.
+/// `sole_voter` is that voter if the shards still have only one, although the plan may call for more.
 pub(super) fn replan_with_sole_voter(mut map: ClusterMap, sole_voter: Option<ReplicaId>) -> ClusterMap {
     let replicas = replicas_where(&map, |record| record.state != NodeState::Retiring);
     let voters = voters(&map, sole_voter.as_ref().map_or(&map.plan.voters[..], std::slice::from_ref));

@@ -414,8 +414,8 @@ fn put_send(bytes: &mut BytesMut, send: &Send) {
     bytes.put(&send.body);
 }
 
-/// A placeholder that fills the format field for `Send` commands where the encoding of [`Command`] is declared. It is
-/// never invoked, because this module encodes and decodes `Send` commands by hand.
+/// A placeholder for the format of `Send` commands in the declaration of the [`Command`] encoding. It is never invoked,
+/// because this module has its own code to encode and decode `Send` commands.
 pub(super) struct SendFormatPlaceholder;
 
 impl Format<Send> for SendFormatPlaceholder {

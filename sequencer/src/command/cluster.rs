@@ -10,8 +10,8 @@ use crate::row::ClusterMap;
 #[non_exhaustive]
 pub enum MapStep {
     /// Replaces the cluster map, as a compare-and-swap: the write is refused unless the new map's version directly
-    /// follows the stored version. If the plan's number is unchanged, the stored list of shards that have not yet
-    /// reached the plan is kept.
+    /// follows the stored version. If the replica placement plan has the same number as before, the write keeps the
+    /// stored list of shards whose membership does not match that plan yet.
     Write(ClusterMap),
     /// Reports that a shard's committed Raft membership matches the replica placement plan with the given number. The
     /// report is ignored if that plan has been superseded.

@@ -40,7 +40,7 @@ pub struct Befriended {
     pub by: UserId,
     /// The kind of change to the friendship.
     pub news: News,
-    /// The greeting sent with a friend request.
+    /// The text that the user sends along with a friend request.
     pub greeting: String,
 }
 

@@ -46,7 +46,8 @@ pub enum Effect {
     OpenPeer {
         /// The requesting user.
         initiator: UserId,
-        /// The other participant, whose account the receiving shard stores.
+        /// The other participant in the conversation. The shard that receives this cross-shard message stores that
+        /// user's account.
         peer: UserId,
     },
     /// Tells the shard of a 1:1 conversation which participants may send in it. Each of the two shards that store the

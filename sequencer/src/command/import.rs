@@ -22,8 +22,8 @@ use crate::row::{Changed, ConversationRow, MemberRow, MessageKey, NameRow, React
 /// One of the commands that make up an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Import {
-    /// Reserves the record and user ids up to the given values, because the exporting system has already issued them.
-    /// Sent to every shard before any other import step.
+    /// Marks the record ids and user ids up to the given values as used, because the exporting system has already
+    /// issued them. This command is sent to every shard before any other import command.
     Ids {
         /// The highest record id in the imported data.
         last_record: ServerMsgId,
@@ -95,7 +95,7 @@ pub enum Import {
         import: ImportId,
         /// The seq_id of the conversation's newest record, or 0 if it has none.
         last_seq: SeqId,
-        /// The number of messages in the conversation that count towards unread totals.
+        /// The number of the conversation's messages that are of a kind that can count as unread.
         last_ordinal: Ordinal,
         /// The time of the conversation's newest record.
         last_time: TimeMs,

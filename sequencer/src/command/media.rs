@@ -85,7 +85,8 @@ pub enum MediaStep {
         /// Maximum number of avatars that may refer to the file.
         avatars_max: u32,
     },
-    /// Confirms that the file is now set as the avatar for which `ReferAvatar` recorded a reference.
+    /// Confirms that the file has now been set as an avatar. This completes the reference that an earlier `ReferAvatar`
+    /// recorded.
     SettleAvatar {
         /// The uploaded file.
         media: MediaId,

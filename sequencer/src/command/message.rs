@@ -84,7 +84,7 @@ pub struct Edit {
     /// The message's new kind. It may differ from the old one only in whether the body carries extras (metadata such as
     /// a quote).
     pub kind: RecordKind,
-    /// The whole new body.
+    /// The complete new body of the edited message.
     pub content: Bytes,
 }
 

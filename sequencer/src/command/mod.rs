@@ -261,7 +261,7 @@ pub enum Command {
         /// The retention policy. `None` selects the cluster's default.
         retention: Option<Retention>,
     },
-    /// A step of an import.
+    /// One command of a data import, which takes several commands.
     Import(Box<Import>),
     /// An account or contact command.
     People(Box<People>),

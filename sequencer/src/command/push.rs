@@ -18,7 +18,8 @@ pub enum TokenChange {
     Register {
         /// The device's user.
         user: UserId,
-        /// The device's session, or 0 for none. The device is notified for as long as that session lasts.
+        /// The id of the device's sign-in session, or 0 for none. The device gets push notifications for as long as
+        /// that session lasts.
         session: u64,
         /// A device id, stable per installation.
         device: String,

@@ -22,8 +22,8 @@ pub(crate) struct Acknowledged {
 /// stopped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct AckReport {
-    /// The log position that a restarting peer had acknowledged before its restart, as recorded by the replica that
-    /// sends this report.
+    /// The log position that a restarting peer had acknowledged before its restart. The replica that recorded the
+    /// position reports it back to that peer.
     pub(crate) of_you: Acknowledged,
     /// The latest Raft term known to the replica that sends this report.
     pub(crate) term: Term,

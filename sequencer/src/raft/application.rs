@@ -15,7 +15,8 @@ use crate::{Error, Result};
 
 /// The interface through which a Raft group applies entries to one shard's replicated state.
 ///
-/// One task applies entries. It calls `try_apply` until it succeeds, or `skip`, for each index in log order.
+/// A single task applies the entries, in log order. For each index, it either calls `try_apply` until that succeeds, or
+/// calls `skip`.
 pub(crate) trait Application: Send + Sync + 'static {
     /// The shard.
     fn shard(&self) -> ShardId;

@@ -189,8 +189,9 @@ impl Group {
         has_recovered(&self.metrics()) && !self.has_lost_entries()
     }
 
-    /// Returns the read index, which covers everything acknowledged so far, once a quorum confirms this node's
-    /// leadership. `None` if this node is not the leader, or has not led for long enough to know the index.
+    /// Waits until a quorum confirms this node's leadership, and returns the Raft read index. Every write acknowledged
+    /// so far is at or below that log index. Returns `None` if this node is not the leader, or has not led for long
+    /// enough to know the index.
     pub(crate) async fn read_index(&self) -> Option<LogIndex> {
         let linearizer = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?;
         Some(log_index_from_raft(linearizer.read_log_id().index()))
@@ -360,7 +361,8 @@ impl Group {
     /// lists.
     pub(crate) async fn purge(&self, upto: LogIndex) -> Result<()> {
         self.behind.record_purge(upto);
-        // Take a snapshot first. Without one, openraft purges nothing but still returns `Ok`.
+        // Take a Raft snapshot before purging the log. Without a snapshot, openraft purges nothing but still returns
+        // `Ok`.
         self.raft.trigger().snapshot().await.map_err(|e| raft_error(self.shard, &e))?;
         match upto.0.checked_sub(1) {
             Some(upto) => self.raft.trigger().purge_log(upto).await.map_err(|e| raft_error(self.shard, &e)),

@@ -69,7 +69,7 @@ impl Peers {
         self.transport.as_ref()
     }
 
-    /// The positions that the peers have acknowledged to this node.
+    /// Returns the tracker of the log positions that the peers have acknowledged to this node.
     pub(crate) fn ack_tracker(&self) -> &Arc<AckTracker> {
         &self.memory
     }

@@ -50,7 +50,7 @@ pub(crate) enum SnapshotContents {
     },
 }
 
-/// Applies a shard's entries.
+/// The Raft state machine, which applies a shard's committed log entries.
 pub(crate) struct StateMachine {
     core: Arc<dyn Application>,
     last_applied: Option<RaftLogId>,

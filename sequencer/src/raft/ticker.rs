@@ -40,7 +40,8 @@ const STARTUP_TICK_INTERVAL: Duration = Duration::from_millis(5);
 const INITIALIZATION_WINDOW: Duration = Duration::from_secs(5);
 /// Interval between election attempts. It leaves time for two round trips and two fsyncs of a vote.
 const ELECTION_RETRY: Duration = Duration::from_millis(250);
-/// Extra election delay for a node that should not lead or whose clock is off, so that another node leads if one can.
+/// Extra election delay for a node that should not lead or whose clock is inaccurate. It gives the other nodes time to
+/// win the election first.
 const LAST_RESORT_ELECTION_DELAY: Duration = Duration::from_secs(2);
 /// Interval between attempts to transfer leadership away. If the chosen successor does not respond, the other voters
 /// have time to elect a leader.
@@ -84,7 +85,7 @@ struct TickerState {
 struct TickedGroup {
     node: NodeId,
     group: Group,
-    /// When the ticker began to watch the group.
+    /// When the ticker (which drives heartbeats and elections) began to monitor this Raft group.
     watched_since: Instant,
     /// When this node was last the Raft group's leader, or last heard from the leader.
     heard: Instant,
@@ -102,7 +103,8 @@ struct TickedGroup {
 struct QuorumAckTracker {
     /// The time at which this leader sent the latest request that a majority acknowledged.
     answered: Option<Instant>,
-    /// When `answered` last changed. `beats` counts the heartbeats sent since then.
+    /// When the `answered` field (the time of the majority's last response) last changed. The `beats` field counts the
+    /// heartbeats sent since then.
     since: Option<Instant>,
     beats: u32,
 }
@@ -348,8 +350,9 @@ impl TickedGroup {
 
 impl QuorumAckTracker {
     /// Records that a heartbeat was sent. `answered` is when a majority last responded. Returns whether the majority
-    /// has been silent for too long, measured both in time and in unanswered heartbeats. Time alone would mislead after
-    /// this process was suspended, because it has then sent only one heartbeat since the response.
+    /// has been silent for too long, measured both in elapsed time and in unanswered heartbeats. Elapsed time alone
+    /// would give a false alarm after this process was suspended: much time has then passed, but only one heartbeat was
+    /// sent.
     fn record_heartbeat(&mut self, answered: Option<Instant>, now: Instant) -> bool {
         if self.since.is_none() || self.answered != answered {
             *self = QuorumAckTracker { answered, since: Some(now), beats: 0 };

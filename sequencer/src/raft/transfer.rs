@@ -18,8 +18,8 @@ const SUCCESSOR_SILENCE_MAX: Duration = Duration::from_millis(500);
 /// Maximum number of log entries by which a node may lag and still be a candidate for leadership transfer. Such a node
 /// catches up within half a second. The limit is slightly above the number of entries in flight under load.
 const SUCCESSOR_LAG_MAX: u64 = 16;
-/// The most log entries by which a transfer's target node may trail the leader. The target waits for the missing
-/// entries before it takes over.
+/// The maximum number of log entries by which the target node of a leadership transfer may lag behind the leader. The
+/// target waits for the missing entries before it takes over.
 const TARGET_LAG_ENTRIES_MAX: u64 = 64;
 /// Timeout of a leadership transfer. An election takes a few milliseconds, and even a failed election ends within this
 /// time.
@@ -86,7 +86,8 @@ impl Group {
             if self.current_term_if_leader().is_none() {
                 return;
             }
-            // The transfer can fail, for example if the chosen successor has just shut down too.
+            // The leadership transfer can fail, for example if the node chosen as the next leader has also just shut
+            // down.
             if let Some(Err(why)) = runtime::within(SHUTDOWN_TRANSFER_TIMEOUT, self.transfer_leadership(*heir)).await {
                 tracing::info!(shard = self.shard().0, %why, "leadership transfer failed");
             }

@@ -82,9 +82,9 @@ impl Replica {
         Replica { node: id.node(), generation: id.generation(), shard }
     }
 
-    /// Addresses a node's replica of a shard, for a call that is not a Raft message, such as a proposal. The node's
-    /// current replica handles the call, whatever its generation (which increases when the node rejoins with an empty
-    /// disk).
+    /// Returns the address of a node's replica of a shard, for a call that is not a Raft message, such as a proposal.
+    /// The call goes to whichever replica the node has now, regardless of the replica's generation (a counter that
+    /// increases when the node rejoins with an empty disk).
     pub(crate) const fn on_node(node: NodeId, shard: ShardId) -> Replica {
         Replica { node, generation: 0, shard }
     }

@@ -122,7 +122,8 @@ pub(crate) fn log_index_from_raft(raft_index: u64) -> LogIndex {
     LogIndex(raft_index + 1)
 }
 
-/// Converts an openraft log id. A term has only one leader, so the id omits the leader and stores node 0.
+/// Converts an openraft log id to Skein's `LogId`. A term has only one leader, so the leader need not be stored, and
+/// openraft's id always has node 0 in its place.
 pub(crate) fn log_id_from_raft(id: &RaftLogId) -> LogId {
     LogId { term: Term(*id.leader_id), leader: NodeId(0), index: log_index_from_raft(id.index) }
 }

@@ -1,8 +1,8 @@
 //! Finds and drops the parts of a record's body that copy a user's text, such as quotes and forwarded messages.
 //!
-//! Invariants: any bytes are accepted; the result is a valid body of the same kind; dropping a part is idempotent.
-//! Which bytes are dropped is part of the stored format, because each replica computes a segment's identity (its
-//! content hash) from the result.
+//! Invariants: the input may be any bytes. The result is a valid body of the same kind. Dropping a part is idempotent.
+//! Exactly which bytes are dropped is part of the storage format and must not change, because each replica computes a
+//! segment's identity (its content hash) from the result.
 
 use std::collections::BTreeSet;
 
@@ -40,7 +40,8 @@ const NESTING_MAX: usize = 100;
 pub(super) struct CopiedText {
     /// The user whom the record's body names as the text's author. It may be 0 for a quote.
     pub(super) author: UserId,
-    /// Identifies this copied text within the body. Pass it to [`body_without_copied_text`] to remove the text.
+    /// Identifies this piece of text, which was copied from another message, within the body. Pass it to
+    /// [`body_without_copied_text`] to remove the text.
     pub(super) part: u64,
     pub(super) source: CopiedTextOrigin,
 }

@@ -59,7 +59,7 @@ pub(super) fn put_field(out: &mut Vec<u8>, number: u64, bytes: &[u8]) {
     put_delimited(out, bytes);
 }
 
-/// Appends a length and the bytes.
+/// Appends `bytes` to `out`, prefixed with their length, as in a length-delimited protobuf field.
 pub(super) fn put_delimited(out: &mut Vec<u8>, bytes: &[u8]) {
     put_varint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);

@@ -61,8 +61,8 @@ struct CopiedTextSearch<'a> {
     should_continue: &'a dyn Fn() -> bool,
     /// The conversations in which an erased user is or was a member. Each maps to one such user.
     places: BTreeMap<ConversationId, UserId>,
-    /// The messages that may no longer be quoted, so that existing quotes of them are dropped: messages sent by erased
-    /// users, and forwards of those messages.
+    /// The messages whose existing quotes must be removed: messages sent by erased users, and forwards of those
+    /// messages.
     sent: BTreeSet<(ConversationId, SeqId)>,
     steps: BTreeSet<Redaction>,
     /// The state rows that the redactions (removals of an erased user's text) found so far have changed, with their new

@@ -319,7 +319,7 @@ fn initial_shard_metadata(new: &NewShards) -> Vec<OwnRow> {
     table.iter().map(|(.., shard)| of(*shard)).collect()
 }
 
-/// A checkpoint with this node as the only voter.
+/// Builds a Raft checkpoint in which this node is the only voter.
 fn checkpoint(node: NodeId) -> Checkpoint {
     let at = raft_log_id_of(LogId { index: PRE_DEDUP_WINDOW_LOG_INDEX, ..LAST_LOG_ID });
     Checkpoint {

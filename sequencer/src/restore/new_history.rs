@@ -137,7 +137,8 @@ fn reassign_media_to_node(replica: &mut ReplayedShard, segments: Arc<SegmentSet>
     }
 }
 
-/// Removes what the former nodes and gateways published about themselves, such as their addresses.
+/// Removes the metadata that the former cluster's nodes and gateways published about themselves, such as their
+/// addresses.
 fn remove_process_metadata(replica: &mut ReplayedShard) -> Result<()> {
     let metadata = replica.read_state(|state| state.facts().clone());
     let describes_process = |name: &&str| PROCESS_METADATA_PREFIXES.iter().any(|prefix| name.starts_with(prefix));

@@ -15,7 +15,8 @@ pub struct AuditLog;
 impl AuditLog {
     /// How many days an audit log entry is kept. The retention job removes older entries.
     pub const DAYS_KEPT: u64 = 400;
-    /// How many entries are kept, whatever their age. The state machine removes older entries.
+    /// The maximum number of audit log entries that are kept, whatever their age. Beyond this number, the state machine
+    /// removes the oldest entries.
     pub const ENTRIES_KEPT: u64 = 1_000_000;
     /// Maximum length in bytes of an encoded audit log entry.
     pub const ENTRY_BYTES_MAX: usize = 4096;

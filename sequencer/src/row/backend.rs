@@ -83,7 +83,7 @@ impl Broadcast {
     /// cluster metadata item.
     pub const TEXT_BYTES_MAX: usize = 900;
 
-    /// The progress value that a shard has once it has sent this broadcast to all of its users.
+    /// Returns the broadcast position that a shard reaches once it has sent this broadcast to all of its users.
     pub fn end(&self) -> BroadcastPosition {
         BroadcastPosition::end_of(self.id)
     }

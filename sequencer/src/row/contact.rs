@@ -11,11 +11,12 @@ pub struct RelationRow {
 /// What the shard that stores a user's account knows about whether the other user of a 1:1 conversation exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Peer {
-    /// The shard that stores the peer's account has been asked whether that account exists, and has not responded yet.
+    /// A query was sent to the shard that stores the other user's account, to ask whether that account exists. There is
+    /// no response yet.
     Asked,
     /// The peer (the other user) has an account.
     Known,
-    /// The shard that would store the peer's account reported that the account does not exist. That shard may be asked
-    /// again.
+    /// The other user's account does not exist, according to the shard that would store it. The lookup may be repeated
+    /// later.
     Unknown,
 }

@@ -101,7 +101,7 @@ impl Key {
 pub enum Redacted {
     /// Drops a part of a record's body, such as a quote; see [`Redaction::Record`](crate::Redaction::Record).
     Record(ConversationId, SeqId, u64),
-    /// Drops this row's old versions from segments: those written before the log entry that requested the redaction.
+    /// Drops the versions of this row that were written to segments before the log entry that requested the redaction.
     Row(Key),
     /// Marks that the search for copies of an erased user's text is complete, and that a redaction is recorded for
     /// every copy found. The fields are the user and the index of the log entry that requested the erasure.

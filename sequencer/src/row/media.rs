@@ -53,7 +53,7 @@ pub struct AvatarRef {
 /// Tracks a user's uploads: the bytes uploaded in a day, and the uploads that no message refers to yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct UploadsRow {
-    /// Days since the epoch at the last upload.
+    /// The day of the user's last upload, as a number of days since the Unix epoch.
     pub day: u64,
     /// Bytes uploaded on `day`.
     pub bytes_on_day: u64,
@@ -153,7 +153,7 @@ impl Hash for MediaRow {
 }
 
 impl UploadsRow {
-    /// Bytes uploaded on the day of `now`.
+    /// Returns the number of bytes uploaded on the day that contains the time `now`.
     pub fn today(&self, now: TimeMs) -> u64 {
         if self.day == now.0 / DAY_MS { self.bytes_on_day } else { 0 }
     }

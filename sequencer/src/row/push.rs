@@ -26,9 +26,9 @@ pub struct PushToken {
 pub struct PushTokensRow(pub Vec<PushToken>);
 
 impl PushTokensRow {
-    /// Maximum push tokens per row. No user has this many phones. Above the limit, the oldest token is evicted. This
-    /// row type is also used to look up a token's user, and such a row holds several tokens only after a rare hash
-    /// collision.
+    /// Maximum number of push tokens per row, which is more than any user has phones. Above the limit, the oldest token
+    /// is evicted. This row type is also used for the reverse lookup, from a token to its user. Such a row holds
+    /// several tokens only after a rare hash collision.
     pub const MAX: usize = 32;
 
     /// The key of the row that maps a push token to its user. The key is a hash of the token in the form of a

@@ -81,7 +81,7 @@ impl RpcClient {
         self.segment_rate.store(rate, Ordering::Relaxed);
     }
 
-    /// Sends an opaque request on behalf of a higher layer.
+    /// Sends the node `to` a request from a higher layer. The RPC layer does not interpret the request's bytes.
     pub(crate) async fn send_request(&self, to: NodeId, question: Bytes) -> Result<Bytes, Status> {
         let way =
             self.ways.get(&to).ok_or_else(|| Status::not_found(format!("node {to} is not a peer of this node")))?;

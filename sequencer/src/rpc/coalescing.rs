@@ -22,8 +22,8 @@ use tonic::transport::server::{Connected, TcpConnectInfo};
 /// Maximum bytes combined into one socket write: enough for a few full log entries. A larger buffer would not further
 /// reduce the system call overhead.
 const COALESCED_BYTES_MAX: usize = 256 << 10;
-/// How long the last buffered bytes may still be written after the socket is dropped. They may, for example, tell the
-/// peer why its certificate was refused.
+/// How long buffered bytes may still be written after the socket is dropped. These last bytes can matter: for example,
+/// they may tell the peer why its certificate was refused.
 const LINGER: Duration = Duration::from_secs(1);
 /// The connection fails if sent bytes go unacknowledged for this long. TCP retransmits after 0.2, 0.6, 1.4 and 3 s, so
 /// without this timeout a brief outage could delay log entries for 3 s. No other node would take over as leader

@@ -49,7 +49,8 @@ struct HeartbeatQueue {
 }
 
 struct QueuedHeartbeat {
-    /// The generation of the target replica, which distinguishes it from earlier replicas on the same node.
+    /// The generation of the target replica: a counter that distinguishes it from earlier replicas of the same shard on
+    /// the same node.
     generation: u32,
     append: Append,
     answer: HeartbeatReply,
@@ -62,7 +63,8 @@ impl HeartbeatSender {
         HeartbeatSender { line, waiting: Arc::default(), is_running: Mutex::new(false) }
     }
 
-    /// Queues a heartbeat for the next frame, replacing any queued one of the same shard.
+    /// Queues a heartbeat to be sent in the next frame. It replaces any heartbeat that is already queued for the same
+    /// shard.
     pub(super) fn heartbeat(&self, to: Replica, append: Append) -> RpcFuture<StreamAppendResult<TypeConfig>> {
         let (answer, answered) = oneshot::channel();
         self.waiting.newest.lock().insert(to.shard, QueuedHeartbeat { generation: to.generation, append, answer });

@@ -160,9 +160,9 @@ impl ClusterIdentity {
         list.node(self.node()).map(|own| self.recorded_address(&list, own))
     }
 
-    /// The address at which this node reaches the peer `listed`. The address in this node's cluster file takes
+    /// Returns the address at which this node reaches the peer `listed`. The address in this node's cluster file takes
     /// precedence over the one in the peer list, because different nodes may reach the same peer by different routes.
-    /// Once the peer has moved to a new address, the peer list is used.
+    /// If the peer has since moved to a new address, the address in the peer list is used instead.
     fn recorded_address(&self, list: &PeerList, listed: &ClusterNode) -> String {
         let configured = self.peering.nodes.iter().find(|one| (one.node, one.key) == (listed.node, listed.key));
         configured.filter(|_| !list.moved.contains(&listed.node)).unwrap_or(listed).address.clone()

@@ -22,7 +22,8 @@ use crate::{Error, Result};
 
 /// Interval between status exchanges with the peers. A change to the peer list triggers an exchange at once.
 const EXCHANGE_INTERVAL: Duration = Duration::from_secs(1);
-/// Timeout for one exchange, so that a silent peer delays the exchanges with the others only briefly.
+/// Timeout for one status exchange with a peer, so that an unresponsive peer delays the exchanges with the other peers
+/// only briefly.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl RpcClient {
@@ -127,8 +128,8 @@ impl RpcClient {
 async fn permanent_handshake_failure_reason(way: &PeerConnections, status: &Status) -> Option<String> {
     let node = way.peer.node.0;
     if is_from_older_build(status) {
-        // This peer still runs an old build because an upgrade skipped it. That must not keep the upgraded nodes from
-        // starting.
+        // This peer still runs an old build because an upgrade skipped it. Only log a warning, so that it does not keep
+        // the upgraded nodes from starting.
         tracing::warn!(node, "a peer is excluded from the cluster until it is upgraded to a newer build");
         return None;
     }

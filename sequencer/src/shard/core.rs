@@ -44,7 +44,8 @@ pub(crate) struct ShardCore {
     repairs: Arc<ReplicaRepairState>,
     /// Bytes of entries applied since the last `Seal` command. These entries will form the next segment file.
     generation_bytes: AtomicU64,
-    /// Bytes of entries in the journal generation (the entries between two `Seal` commands) that ended most recently.
+    /// The total size, in bytes, of the log entries between the two most recent `Seal` commands (which move entries to
+    /// a segment file).
     ended_bytes: AtomicU64,
     seal_bytes: u64,
     row_cache_bytes: usize,
@@ -52,8 +53,8 @@ pub(crate) struct ShardCore {
     applied_signal: Notify,
     /// Notified when the outbox may have effects (messages to other shards) to deliver.
     outbox_signal: Notify,
-    /// Counts the appended log entries that contain commands. The count covers one Raft term: the latest in which such
-    /// an entry was appended.
+    /// The number of log entries with commands that were appended in one Raft term: the latest term in which any such
+    /// entry was appended.
     given: Mutex<AppendCount>,
     /// Notified when entries are appended.
     appended_signal: Notify,

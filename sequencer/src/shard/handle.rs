@@ -172,8 +172,8 @@ impl Shard {
         self.core.applied()
     }
 
-    /// Returns a reader of the entries applied after index `after`. If some of them are no longer buffered in memory,
-    /// the reader first yields a `Reset`.
+    /// Returns a reader of the log entries applied after index `after`. If some of them are no longer buffered in
+    /// memory, the reader first yields a `Reset` to report the gap.
     pub fn tail(&self, after: LogIndex) -> TailReader {
         self.core.tail().reader(after)
     }

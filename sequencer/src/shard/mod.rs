@@ -81,12 +81,13 @@ pub struct SequencerOptions {
     pub unsealed_bytes_max: u64,
     /// Write rate limit for building segments, in bytes per second across all shards.
     pub seal_bytes_per_second: u64,
-    /// Whether entries that are already in segment files stay in the journal for as long as it has room, so that a
-    /// backup can include the entries since the previous backup.
+    /// Whether entries that are already in segment files stay in the journal for as long as it has room. This lets a
+    /// backup include the log entries written since the previous backup.
     pub keeps_sealed: bool,
     /// The number of consecutive segments that compaction merges into one, from 2 to 64.
     pub merge_inputs: usize,
-    /// Deadline for removing trimmed or recalled bodies from segments, if no merge does so earlier.
+    /// The maximum time for which the bodies of trimmed or recalled messages stay in segment files. If no merge has
+    /// removed them by then, the segments are rewritten.
     pub drop_within: Duration,
     /// Bytes of state rows from segment files that are cached in memory, across all shards.
     pub row_cache_bytes: u64,

@@ -133,8 +133,8 @@ async fn deliver_all_to_shard(
     to
 }
 
-/// Delivers one batch of effects (cross-shard messages) to shard `to`, and commits the acknowledgement in the sending
-/// shard. Returns whether there was anything to deliver.
+/// Delivers one batch of cross-shard messages (effects) to shard `to`, and then commits that shard's acknowledgement to
+/// the sending shard's log. Returns whether there was anything to deliver.
 async fn deliver_batch(
     shard: &Shard,
     carrier: &dyn CrossShardTransport,

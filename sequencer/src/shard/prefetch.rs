@@ -56,7 +56,8 @@ impl RowPrefetcher {
         }
     }
 
-    /// Releases the rows pinned by the entries after `last`.
+    /// Called when the log was truncated after index `last`. Releases the state rows that were pinned in memory for the
+    /// removed entries.
     pub(crate) fn truncated(&self, last: LogIndex, state: &mut ShardState) {
         self.stage.lock().prefetch.truncate(last.next(), state);
     }

@@ -3,8 +3,9 @@
 //! Invariants:
 //!
 //! - The system user has no permissions until the cluster is upgraded to format level 4.
-//! - The entry that appends a broadcast's message to a user's system log also moves the shard's broadcast position past
-//!   that user. No crash, leader change or repeated command can therefore send a user the same broadcast twice.
+//! - Each shard records how far through its users a broadcast has got. The log entry that appends the broadcast's
+//!   message to a user's system log also moves that position past the user. So a user never gets the same broadcast
+//!   twice, even after a crash, a leader change or a repeated command.
 
 use bytes::Bytes;
 use logstore::id::{ClientMsgId, ConversationId, UserId};

@@ -64,8 +64,8 @@ impl ShardState {
         self.notify_own_devices(owner, UserId(0), out);
     }
 
-    /// The cross-shard effects to send when an account's status changes, each with its recipient: the account's bots,
-    /// or its owner if the account is a bot.
+    /// Returns the cross-shard messages (effects) to send when an account's status changes, each with its recipient.
+    /// The recipients are the account's bots or, if the account is itself a bot, its owner.
     pub(super) fn bot_status_effects(
         &self,
         user: UserId,

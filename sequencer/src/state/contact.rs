@@ -129,8 +129,8 @@ fn event_for_friend_command(step: &FriendStep, seen: Friendship) -> Result<Optio
     Ok(Some(match (step, seen) {
         (FriendStep::Ask(_), Nothing) => News::Asked,
         (FriendStep::Ask(_) | FriendStep::Accept, Invited) => News::Accepted,
-        // Send the rejection even if no friend request is stored here, as happens if this contact list was full. The
-        // other user's shard may still have the request, and must clear it.
+        // Send the rejection even if this shard has not stored the friend request, as happens if this user's contact
+        // list was full. The other user's shard may still have the request, and must clear it.
         (FriendStep::Reject, Invited | Nothing) => News::Rejected,
         (FriendStep::Withdraw, Asked | Nothing) => News::Withdrawn,
         (FriendStep::End, Friends | Nothing) => News::Ended,

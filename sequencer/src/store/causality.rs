@@ -23,7 +23,8 @@ use crate::state::{InboxRow, Key, OutboxHead};
 use crate::store::{Row, SealedRows};
 use crate::{Error, Result};
 
-/// The number of rows read per scan. A shard has at most two rows (an outbox and an inbox) for each other shard.
+/// The number of rows read per scan. For its cross-shard messages, a shard has at most two rows (an outbox and an
+/// inbox) per other shard.
 const ROWS_PER_SCAN: usize = 4096;
 
 /// A source shard's outbox and a target shard's inbox that are inconsistent with each other.
@@ -36,7 +37,8 @@ pub struct Mismatch {
     pub target: ShardId,
     /// The sequence number of the last effect (cross-shard message) that the target shard has applied.
     pub applied: u64,
-    /// The state closest to the target shard's actual inbox that would be consistent with the source shard's outbox.
+    /// The inbox state that the target shard should have: of all states that are consistent with the source shard's
+    /// outbox, the one closest to the actual inbox.
     pub expected: InboxRow,
 }
 

@@ -1,7 +1,7 @@
 //! Reads state rows from a shard's files when those rows are not in memory.
 //!
 //! [`SealedRows`] looks a row up in the newest segments, and then in the on-disk B-tree of [`cache`]. [`Prefetch`]
-//! loads the rows of an entry while it is being committed, so that apply never reads a file.
+//! loads the rows that a log entry needs while the entry is being committed, so that applying it never reads a file.
 
 pub mod cache;
 pub(crate) mod causality;

@@ -30,7 +30,8 @@ use logstore::id::LogIndex;
 use super::{Row, StateSource};
 use crate::state::{Key, ShardState, keys_of_entry};
 
-/// The memory overhead of a pinned key, excluding its row: one entry in each of two hash tables.
+/// The memory overhead of keeping a prefetched row pinned in memory, excluding the row itself. Its key takes one entry
+/// in each of two hash tables.
 const PIN_OVERHEAD_BYTES: usize = 2 * size_of::<Key>() + 64;
 
 /// Loads and pins the rows needed by a shard's log entries that are appended but not yet applied.

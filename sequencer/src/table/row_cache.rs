@@ -44,7 +44,7 @@ impl<V> CachedRow<V> {
 /// whenever the newly added rows amount to an eighth of the map's size.
 #[derive(Debug)]
 pub(super) struct ClockEvictor {
-    /// The size limit for all rows.
+    /// The limit, in bytes, on the total size of the cached rows.
     pub bytes_max: usize,
     /// Whether any row was ever evicted.
     pub has_evicted: bool,

@@ -59,7 +59,7 @@ impl<K: Eq, V> Sharded<K, V> {
         Sharded::new(self.parts_max)
     }
 
-    /// The row of a key.
+    /// Looks up the value of a key, given the key's hash and a predicate `is_key` that recognizes the key.
     pub fn get(&self, hash: u64, is_key: impl Fn(&K) -> bool) -> Option<&V> {
         self.part_of(hash)?.find(hash, |(key, _)| is_key(key)).map(|(_, value)| value)
     }

@@ -67,7 +67,8 @@ pub fn with_grouped_help(root: Command) -> Command {
     root.help_template(template).after_help(FOOTER)
 }
 
-/// Sorts the visible commands of `root` into groups. Each is in exactly one, and no group is empty.
+/// Sorts the visible commands of `root` into the groups shown in the help text. Each command is in exactly one group,
+/// and no group is empty.
 pub fn groups(root: &Command) -> Vec<Group<'_>> {
     let mut rest: Vec<&Command> = visible_subcommands(root).collect();
     let mut groups = Vec::new();

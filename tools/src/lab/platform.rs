@@ -1,4 +1,4 @@
-//! On other systems, refuses the commands that work only on Linux, before they start any process.
+//! Refuses Linux-only commands on other operating systems, before those commands start any process.
 
 use crate::common::exit::{Failure, Outcome};
 

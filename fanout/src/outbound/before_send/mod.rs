@@ -155,8 +155,9 @@ pub(crate) struct PendingVerdicts {
 }
 
 impl PendingVerdicts {
-    /// Waits until the deadline for one verdict per message, in order. Fails if the hook returns no verdicts and
-    /// `on_failure` is set to refuse, or if the sender has too many messages waiting.
+    /// Waits for the pre-send hook's verdicts, but no longer than the deadline. Returns one verdict per message, in
+    /// order. Fails if the hook returns no verdicts and `on_failure` is set to refuse, or if too many of the sender's
+    /// messages are waiting for the hook.
     pub async fn verdicts(self) -> Result<Vec<Verdict>, RequestError> {
         let Some((_share, answer)) = self.waiting else {
             return Err(RequestError::later(

@@ -26,7 +26,7 @@ const BATCH_RECORDS_MAX: usize = 1000;
 /// Maximum total size of record bodies per read.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// A stream of the records that a log follower has missed.
+/// A stream of the records that a log follower (push notifications or a webhook) has not processed yet.
 pub(super) struct CatchUp(mpsc::Receiver<Result<LogBatch, RequestError>>);
 
 impl CatchUp {

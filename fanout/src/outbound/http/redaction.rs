@@ -4,7 +4,7 @@
 
 use super::outcome::Pushed;
 
-/// A part of an error message is redacted if at least this many consecutive characters also occur in a sensitive text.
+/// A run of characters in an error message is redacted if it also occurs in a sensitive text and is at least this long.
 const REDACTED_MATCH_CHARS_MIN: usize = 8;
 /// Sensitive texts shorter than this are not redacted, because they would match ordinary words.
 const SENSITIVE_CHARS_MIN: usize = 3;

@@ -21,7 +21,7 @@ use crate::outbound::http::redaction::redact;
 use crate::outbound::http::response::HttpResponse;
 use crate::outbound::settings::{Secret, Settings, SetupError};
 
-/// A provider defined by configuration.
+/// A push provider whose HTTP requests are defined in the configuration instead of in code.
 pub(super) struct GenericProvider {
     draft: RequestTemplate,
     secret: Secret,

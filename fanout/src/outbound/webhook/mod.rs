@@ -112,12 +112,12 @@ pub struct WebhookEvent<'a> {
     pub hook: &'a str,
     /// The shard.
     pub shard: ShardId,
-    /// The index of the log entry that created the webhook on this shard, or that last moved it back to replay events.
-    /// It distinguishes replayed events from the originals.
+    /// The index of the log entry that created the webhook on this shard, or that last rewound the webhook's position
+    /// to replay events. It distinguishes replayed events from the originals.
     pub begun: LogIndex,
 }
 
-/// The events that a receiver subscribes to.
+/// The kinds of event that a webhook subscribes to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Wanted {
     /// Whether the receiver is notified when a message is stored or recalled.
@@ -461,7 +461,7 @@ impl Hook {
     }
 }
 
-/// Whether this cluster metadata key names a hook.
+/// Whether this key in the cluster metadata belongs to a webhook.
 fn is_hook_metadata_key(fact: &str) -> bool {
     fact.starts_with(PREFIX) || fact.starts_with(BOT_PREFIX)
 }

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use logstore::id::{LogIndex, ShardId, TimeMs};
 use sequencer::Shard;
 
-/// The starting point of a replay.
+/// The log position from which a webhook's events are sent again (replayed).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Position {
     /// The position of an event that was delivered earlier: its shard and log index. Several events may share a

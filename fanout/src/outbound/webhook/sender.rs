@@ -102,8 +102,9 @@ impl HookSender {
         if !self.is_active().await? {
             return Ok(());
         }
-        // The webhook's position in the log (its log follower) is created before the webhook is stored, and removed
-        // only after the webhook is removed. So if the position is missing, there is nothing to deliver.
+        // A webhook's delivery position in the log (its follower) is created before the webhook is stored, and is
+        // removed only after the webhook is removed. A missing position therefore means that there is no webhook, and
+        // nothing to deliver.
         let Some(mut reader) = LogReader::open(shard, &follower(&self.name), TimeMs(0)) else { return Ok(()) };
         let mut event_filter = match &self.listener {
             Some(listener) => {

@@ -64,9 +64,9 @@ async fn leave_groups_and_erase(core: &Arc<Core>, user: UserId, erase: bool) -> 
     Ok(())
 }
 
-/// Completes pending account deletions on the shard `home`. `rows` lists conversations in that shard's segment files.
-/// Each account has its own system log (a conversation of notifications), so the accounts to check are found through
-/// that list.
+/// Completes pending deletions of the accounts that are stored on the shard `home`. `rows` lists conversations in that
+/// shard's segment files. The accounts to check are found through that list, because each account has its own system
+/// log (a conversation of notifications).
 pub(in crate::service) async fn finish_pending_deletions(
     core: &Arc<Core>,
     home: &Shard,

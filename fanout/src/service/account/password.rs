@@ -36,8 +36,8 @@ const IDLE_CPU_WAIT_MAX: Duration = Duration::from_millis(250);
 const THROTTLE_QUEUE_LEN_THRESHOLD: usize = 4;
 /// The sleep between hashes while the queue is long: about the duration of one hash.
 const SLEEP_BETWEEN_HASHES_WHEN_BUSY: Duration = Duration::from_millis(20);
-/// The `nice` value of the hashing threads. On saturated CPUs it gives them a ninth of a normal thread's share. A value
-/// of 19 would give them a seventieth, and every sign-in would time out.
+/// The `nice` value of the password hashing threads. When the CPUs are saturated, it gives each of them a ninth of the
+/// CPU time of a normal thread. A value of 19 would give them a seventieth, and every sign-in would time out.
 #[cfg(target_os = "linux")]
 const HASH_THREAD_NICE: i32 = 10;
 

@@ -104,8 +104,8 @@ impl OpenDirectCache {
     }
 }
 
-/// Adds a 1:1 conversation that has no message yet to the conversation list of the user who opened it. Storage format
-/// levels below 3 cannot record this, so there the conversation is listed only once it has a message.
+/// Adds a 1:1 conversation that has no message yet to the conversation list of the user who opened it. A cluster below
+/// storage format level 3 cannot record this, and lists the conversation only once it has a message.
 pub(super) async fn add_to_openers_conversation_list(
     core: &Core,
     user: UserId,
@@ -133,7 +133,7 @@ fn direct_conversation_open_status(row: &ConversationRow) -> Option<Result<(), R
     }
 }
 
-/// The two cache slots that a conversation may occupy. They share a CPU cache line.
+/// Returns the two cache indexes at which a conversation may be stored. Both are in the same CPU cache line.
 fn cache_indexes(id: ConversationId) -> [usize; 2] {
     let mixed = (id.0 as u64 ^ (id.0 >> 64) as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let first = (mixed >> 44) as usize;

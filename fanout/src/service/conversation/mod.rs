@@ -36,8 +36,8 @@ pub struct Page<T> {
     pub items: Vec<T>,
     /// The next page's cursor, or `None` if this is the last page.
     pub next_after: Option<Vec<u8>>,
-    /// The shards that this node cannot read, or whose local replica may be out of date. Their items may be missing or
-    /// stale.
+    /// The shards that this node cannot read, or whose local replica may be out of date. Conversations on these shards
+    /// may be missing from the result, or be stale.
     pub missing: BTreeSet<ShardId>,
 }
 

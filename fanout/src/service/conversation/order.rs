@@ -18,8 +18,8 @@ use crate::service::Core;
 /// Maximum number of cached conversation sort times. That many take about 4 MiB.
 const CACHED_SORT_TIMES_MAX: usize = 50_000;
 
-/// An upper bound on a conversation's sort key. If the real key may be lower, the second element is the search that
-/// finds the timestamp by which the conversation is really sorted.
+/// An upper bound on a conversation's sort key, and an optional search. The search is present if the real key may be
+/// lower than the bound. Running it finds the exact timestamp by which to sort the conversation.
 pub(super) type SortCandidate = (SortKey, Option<SortTimeSearch>);
 
 /// Finds the times by which conversation lists are sorted. The times are cached, because computing a page revisits the

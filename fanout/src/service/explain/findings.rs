@@ -114,7 +114,7 @@ fn finding(code: &'static str, text: impl Into<String>) -> Finding {
     Finding { code, text: text.into() }
 }
 
-/// Explains a message for one user.
+/// Returns the reasons why one user cannot see a message, has not received it, or was not notified of it.
 pub(super) fn explain(message: &MessageFacts, facts: &UserFacts, presence: Option<&Presence>) -> Recipient {
     let name = facts.account.as_ref().map(|account| account.name.clone()).unwrap_or_default();
     let mut recipient = Recipient { user: facts.user, name, ..Recipient::default() };

@@ -23,7 +23,7 @@ pub struct ConfirmedPage {
 }
 
 impl Groups {
-    /// Confirms that the user has read the announcement in record `seq`. It is idempotent.
+    /// Records that the user has read the group announcement that was set by record `seq`. This call is idempotent.
     pub async fn confirm(&self, user: UserId, group: ConversationId, seq: SeqId) -> Result<(), RequestError> {
         check_is_group_id(group)?;
         let confirmed = self.core.execute(self.core.shard_of(group), Command::Confirm { group, user, seq }).await;

@@ -229,8 +229,8 @@ impl Groups {
     }
 }
 
-/// Derives a new group's id from 62 bits of a hash, so that a retry gets the same id and nobody can guess another
-/// user's.
+/// Derives a new group's id from 62 bits of a hash of the creator and the request id. A retry therefore gets the same
+/// id, and nobody can guess the id of another user's group.
 fn derive_group_id(creator: UserId, request: ClientMsgId) -> ConversationId {
     let mut hasher = blake3::Hasher::new_derive_key("skein group 1");
     hasher.update(&creator.0.to_le_bytes()).update(&request.0.to_le_bytes());

@@ -79,8 +79,8 @@ fn parse_pending_join(user: UserId, record: &Record) -> Option<PendingJoin> {
     Some((ConversationId::from_bytes(signal.content[..].try_into().ok()?), joiner))
 }
 
-/// Whether this pending join awaits an answer from `user`: it is their own invitation, or a join request that they may
-/// decide.
+/// Whether this pending invitation or join request awaits an answer from `user`. It does if `user` is the one invited,
+/// or if it is a join request that `user` may approve or reject.
 fn awaits_answer_from(state: &StateView<'_>, user: UserId, (group, joiner): PendingJoin) -> bool {
     let Some(pending) = settings_if_group_has_members(state, group).and_then(|settings| settings.pending(joiner))
     else {

@@ -17,7 +17,8 @@ use crate::{Code, RequestError};
 const FULL_COUNT_THRESHOLD_DIVISOR: u64 = 4;
 
 impl Groups {
-    /// Fails if any of these users would exceed their group limit by joining. Current members always pass.
+    /// Fails if joining the group would put any of these users over the limit on groups per user. Users who are already
+    /// members always pass the check.
     pub(super) async fn check_group_quota(&self, group: ConversationId, users: &[UserId]) -> Result<(), RequestError> {
         self.core
             .check_shards_with_recheck(self.core.sequencer.shards(), || self.check_local_group_quota(group, users))

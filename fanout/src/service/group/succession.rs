@@ -19,8 +19,8 @@ use sequencer::{Command, GroupChange, Outcome, Refusal};
 use super::{Groups, ROWS_PER_READ, current_members_after, server_request_id};
 use crate::{Code, RequestError};
 
-/// Maximum number of searches for a new group owner. A search is repeated only if the chosen successor leaves at the
-/// same time.
+/// Maximum number of searches for a new group owner. The search is repeated only if the chosen successor leaves the
+/// group at the same time as the old owner.
 const SUCCESSOR_SEARCHES_MAX: usize = 8;
 /// Number of candidates for group owner whose accounts are read together. The first candidate is nearly always chosen.
 const CANDIDATES_PER_READ: usize = 32;
@@ -95,7 +95,7 @@ impl Groups {
             let request = server_request_id(shard.now(), some[0]);
             let change = GroupChange::new(group, owner, request, Vec::new(), some.to_vec());
             match self.core.execute(shard, Command::GroupChange(change)).await {
-                // Another of the owner's devices has left or transferred the group.
+                // The owner has already left the group, or transferred its ownership, from another device.
                 Err(fault) if matches!(fault.code, Code::NotMember | Code::NotAllowed) => break,
                 removed => drop(removed?),
             }

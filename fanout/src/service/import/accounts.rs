@@ -137,8 +137,8 @@ async fn split_off_taken_names(core: &Core, claims: Vec<NameClaim>) -> (Vec<Clai
     (answers, wanted)
 }
 
-/// Returns the existing account with this name. Fails with "name taken" for a deleted account. It also fails for a bot,
-/// because the bot's owner could read the messages of the user who was imported into that account.
+/// Returns the existing account with this name. Fails with "name taken" if that account was deleted. It also fails if
+/// the account is a bot, because the bot's owner could then read the imported user's messages.
 pub(super) async fn find_existing_account(core: &Core, name: &str, holders: &[UserId]) -> Result<UserId, RequestError> {
     let user = find_by_name(core, name, holders).await?.unwrap_or_default();
     let is_person = |state: &StateView<'_>, user| {
@@ -194,8 +194,8 @@ fn is_backpressure(result: &Result<Outcome, ProposalError>) -> bool {
 async fn wait_until_accounts_created(core: &Core, shard: &Shard, users: &[ClaimWithResult]) {
     let mut confirmed = 0;
     let look = |state: &StateView<'_>| {
-        // Name reservations are confirmed roughly in order. Each wakeup therefore resumes at the first unconfirmed
-        // reservation, which keeps the check cheap.
+        // Name reservations are confirmed roughly in order. To keep the check cheap, each time this task wakes up it
+        // resumes at the first reservation that is still unconfirmed.
         let is_there = |(claim, user): &ClaimWithResult| {
             user.is_err() || state.name(claim.name_key()).is_some_and(|row| row.confirmed)
         };

@@ -91,8 +91,8 @@ pub(super) async fn sweep_avatar_references(
     Ok(is_replaced)
 }
 
-/// Records that a profile uses this file as its avatar. That reference is missing if the avatar was set before the
-/// upgrade to cluster format level 3.
+/// Adds the file's missing reference from a profile that uses it as its avatar. The reference is missing if the avatar
+/// was set before the upgrade to cluster format level 3.
 pub(super) async fn add_missing_profile_reference(
     core: &Core,
     media: MediaId,
@@ -107,7 +107,7 @@ pub(super) async fn add_missing_profile_reference(
     propose(core, MediaStep::SettleAvatar { media, owner, attempt }).await
 }
 
-/// Checks that the user's uploads can become avatars.
+/// Checks that this user's uploaded files can be used as avatars.
 pub(super) async fn check_avatars_enabled(core: &Core, user: UserId) -> Result<(), RequestError> {
     let why = "an upload needs a conversation until the operator enables avatars with `skein cluster upgrade`";
     let check = || async { supports_avatars(core, user).then_some(()).ok_or(RequestError::new(Code::NotAllowed, why)) };

@@ -42,7 +42,8 @@ const BATCH_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// times the number of shards. A node can thus store 5,000 updates a second before its pauses get longer.
 const BATCH_PAUSE_PER_UPDATE: Duration = Duration::from_micros(200);
 
-/// The maximum number of buffered cursors per shard, about 6 MiB. Beyond that, clients are told to retry later.
+/// The maximum number of buffered cursors (members' read and delivered positions) per shard, which take about 6 MiB.
+/// When the buffer is full, clients are told to retry later.
 const PENDING_CURSORS_MAX: usize = 1 << 16;
 
 /// The maximum number of cursor updates per command, which keeps the command below the 64 KiB size limit of a log
@@ -91,8 +92,9 @@ type BufferedUpdate<'a> = (u32, &'a Arc<Shard>, watch::Receiver<BatchOutcome>);
 struct BufferedCursors {
     delivered: SeqId,
     read: SeqId,
-    /// The number of messages that count as unread, up to the read cursor. `None` if the record at the cursor is
-    /// already in a segment file. The number is then read from that file before the cursor update is proposed.
+    /// The conversation's running count of messages that can be unread, as of the member's read position. `None` if the
+    /// record at that position is already in a segment file. The count is then read from that file before the new
+    /// position is proposed to Raft.
     read_ordinal: Option<Ordinal>,
 }
 
@@ -107,7 +109,8 @@ enum CursorKind {
 }
 
 impl Receipts {
-    /// Starts the replication tasks, which end when the last handle is dropped.
+    /// Starts the tasks that replicate receipts through the Raft log. They end when the last `Receipts` handle is
+    /// dropped.
     pub(in crate::service) fn start(core: Arc<Core>) -> Receipts {
         let buffers = core.sequencer.shards().iter().map(|shard| (shard.id(), Arc::default())).collect();
         let inner = Arc::new(ReceiptsInner { core, buffers, tails: OnceLock::new(), badges: OnceLock::new() });
@@ -356,8 +359,8 @@ fn pause_after_batch(moves: usize, shards: usize) -> Duration {
         .clamp(BATCH_PAUSE_MIN, BATCH_PAUSE_MAX)
 }
 
-/// Waits until the buffered cursor updates are stored. Returns `refused` together with the updates that could not be
-/// stored, in request order.
+/// Waits until the buffered updates of read and delivered positions are stored. Returns all failed updates in request
+/// order: those already in `refused`, and those that could not be stored.
 async fn wait_until_stored(
     waiting: Vec<BufferedUpdate<'_>>,
     mut refused: Vec<(u32, RequestError)>,
@@ -401,8 +404,8 @@ type CheckResult = Result<Option<CheckedCursorUpdate>, RequestError>;
 /// An update of a member's delivered or read position that has passed validation.
 struct CheckedCursorUpdate {
     noted: BufferedCursors,
-    /// The member's read position as stored in the replicated state. Notifications about a new delivered position
-    /// include it.
+    /// The member's read position, as stored in the replicated state. It is included in the notifications that report a
+    /// new delivered position.
     read: SeqId,
     read_ordinal: Ordinal,
     /// Whether the other members are notified of the cursor update.
@@ -484,8 +487,8 @@ impl PendingCursors {
 
     fn requeue_cursors(&mut self, cursors: &[(MemberKey, BufferedCursors)]) {
         for &(reader, noted) in cursors {
-            // Ignore the error if the buffer has filled up with newer positions in the meantime. Clients will report
-            // the dropped positions again.
+            // This fails if newer read positions have filled the buffer in the meantime. Ignore the error, because
+            // clients will report the dropped positions again.
             let _ = self.buffer_update(reader, noted);
         }
     }

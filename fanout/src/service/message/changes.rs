@@ -19,8 +19,8 @@ use crate::{Code, RequestError, extras};
 /// One page of a message's edit history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VersionsPage {
-    /// The versions, oldest first, starting with the original. Each has the seq_id and time of the record that holds
-    /// it.
+    /// The versions of the message, oldest first, starting with the original. Each has the seq_id and time of the
+    /// record that stores that version.
     pub versions: Vec<Record>,
     /// The start of the next page, or `None` if this is the last.
     pub next_from: Option<SeqId>,

@@ -18,7 +18,7 @@ use crate::{Code, Extras, Forwarded, ForwardedMessage, RequestError, extras};
 pub struct Forward {
     /// The source conversation.
     pub from: ConversationId,
-    /// The messages, in ascending order.
+    /// The seq_ids of the messages to forward, in ascending order.
     pub messages: Vec<SeqId>,
     /// The destination conversation.
     pub to: ConversationId,
@@ -89,8 +89,8 @@ impl Messages {
             if page.first().is_none_or(|record| record.head.seq != first) {
                 return Err(no_such_message(first));
             }
-            // A history page omits messages that the user cannot see. The next iteration requests the first omitted
-            // message and fails on it.
+            // A history page omits messages that the user cannot see, so stop at the first gap. The next iteration then
+            // requests the omitted message, and returns an error for it.
             let seen = page.into_iter().zip(left).take_while(|(record, seq)| record.head.seq == **seq);
             for (record, _) in seen {
                 records.push(as_message(record)?);

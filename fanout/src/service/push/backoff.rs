@@ -21,7 +21,8 @@ const FAILING_DEVICES_TO_PAUSE_PROVIDER: usize = 8;
 /// Maximum number of paused devices that are tracked. Beyond it, a failing device is not paused, and only its failed
 /// notification is delayed.
 const PAUSED_DEVICES_MAX: usize = 16_384;
-/// A notification's first retry delay, and the shortest pause of a provider.
+/// The delay before a push notification's first retry. It is also the shortest time for which sending to a push
+/// provider is paused.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 
 /// The hash of a device's provider and token.

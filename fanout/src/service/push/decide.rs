@@ -190,7 +190,7 @@ impl PushDecider {
         Ok(self.services.relations.cards(&[sender]).await?.into_iter().next().map_or_else(String::new, name))
     }
 
-    /// Builds the title (the sender or group) and the body.
+    /// Builds a push notification's title, which names the sender or the group, and its body.
     async fn notification_text(
         &self,
         record: &Record,
@@ -210,7 +210,8 @@ impl PushDecider {
     }
 }
 
-/// How long a provider may try to deliver a notification. Never beyond the message's expiry.
+/// Returns how many seconds a push provider may keep trying to deliver a notification. This period never extends past
+/// the message's expiry.
 fn notification_ttl_secs(record: &Record, now: TimeMs) -> u32 {
     match record.head.expires {
         TimeMs(0) => NOTIFICATION_TTL_SECS,

@@ -340,7 +340,7 @@ impl PushContext {
                     wait = wait.max(Some(after));
                     continue;
                 }
-                // Keep the token, because the app registered it again after the provider found it invalid.
+                // Keep the push token, because the app registered it again after the provider found it invalid.
                 Pushed::Unregistered if attempt.unregistered_at.is_some_and(|at| at < since) => {}
                 Pushed::Unregistered => self.drop_token(&notice, since).await,
                 Pushed::Accepted => {}

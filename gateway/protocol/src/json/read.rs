@@ -10,7 +10,8 @@ use super::fields::describe_single_value;
 use super::{BASE64_SUFFIX, Form, IDEMPOTENCY_KEY_FIELDS, NotABody};
 use crate::convert;
 
-/// The bound for numbers written with a decimal point. A larger number may have been rounded when it was parsed.
+/// The upper bound for JSON numbers written with a decimal point. A larger number may have been rounded when it was
+/// parsed as a float.
 const EXACT_DOUBLE_BOUND: f64 = 1e15;
 
 type IdGenerator<'a> = &'a dyn Fn() -> u128;

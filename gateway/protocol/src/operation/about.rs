@@ -7,7 +7,7 @@ use skein_model::Code;
 pub enum Who {
     /// Any client may request the operation, even before the `hello` handshake.
     Anybody,
-    /// Any signed-in user, or an administrator.
+    /// Any signed-in user, or an administrator, may request the operation.
     User,
     /// The holder of an administrator's token.
     Admin,

@@ -13,7 +13,7 @@ const EXPIRY_MARGIN_MS: u64 = 2000;
 
 type RefreshCallback = Box<dyn Fn(&Tokens) + Send + Sync>;
 
-/// A [`TokenSource`] that keeps the tokens of one sign-in fresh.
+/// A [`TokenSource`] that renews the tokens of one sign-in session as needed.
 pub struct RefreshingTokens {
     server: String,
     options: Options,

@@ -53,7 +53,7 @@ impl Transfers {
         Transfers::with_extra_roots(more.map(tls::load_root_certificates).transpose()?)
     }
 
-    /// Like `new`, with the additional certificates in a PEM text.
+    /// Like `new`, but also trusts the root certificates in the PEM text `more`.
     pub fn with_pem_roots(more: &[u8]) -> Result<Transfers, String> {
         Transfers::with_extra_roots(Some(tls::parse_root_certificates(more, &"the PEM text")?))
     }

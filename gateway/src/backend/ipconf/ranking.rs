@@ -55,8 +55,8 @@ pub(super) fn rank(candidates: &[Candidate], mut chance: impl FnMut() -> f64) ->
     let mut order = Vec::with_capacity(candidates.len());
     for (index, candidate) in candidates.iter().enumerate() {
         let proximity = if loads.load(candidate) > crowded_above { Proximity::Elsewhere } else { candidate.proximity };
-        // Each gateway draws an exponentially distributed number whose rate is the gateway's headroom. The probability
-        // that a gateway draws the smallest number is then proportional to its headroom.
+        // Each gateway draws an exponentially distributed number whose rate is the gateway's spare capacity (headroom).
+        // The probability that a gateway draws the smallest number is then proportional to its headroom.
         let draw = -(1.0 - chance()).ln() / loads.headroom(candidate);
         order.push((Reverse((candidate.is_healthy, proximity)), draw, index));
     }

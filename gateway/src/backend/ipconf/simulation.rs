@@ -23,7 +23,7 @@ type Policy = fn(&[Candidate], &mut StdRng) -> usize;
 struct Simulation {
     random: StdRng,
     policy: Policy,
-    /// The share of the clients that prefer the zone of the first three gateways.
+    /// The fraction of the simulated clients that prefer the zone in which the first three gateways run.
     share_in_zone: f64,
     current: Snapshot,
     /// A snapshot of the simulation's state at the end of each elapsed second.

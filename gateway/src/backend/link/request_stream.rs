@@ -31,7 +31,7 @@ const IN_FLIGHT_MAX: usize = 1 << 18;
 /// The reason a request has no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unanswered {
-    /// The queue is full.
+    /// The request queue is full.
     Full,
     /// The core node is no longer connected, and it never received the request.
     Unsent,

@@ -140,7 +140,7 @@ impl LinkServer {
 }
 
 impl ServerState {
-    /// Whether gateways must use another core.
+    /// Whether gateways must switch from this core node to another.
     fn is_leaving(&self) -> bool {
         self.is_stopping.load(Ordering::SeqCst) || self.is_drained.load(Ordering::SeqCst)
     }

@@ -131,7 +131,7 @@ fn actor_name(core: &LocalCore, caller: Caller) -> String {
     if caller.role == Role::Admin {
         return ADMIN_ACTOR.into();
     }
-    // The lookup finds no key if the service key was revoked after the request arrived.
+    // The service key is not found if it was revoked after the request arrived.
     let key = core.sequencer().facts().service_keys().find(|key| service_key_id(key) == caller.session);
     format!("key:{}", key.as_ref().map_or("(unknown)", |key| key.name.as_str()))
 }

@@ -22,7 +22,7 @@ use skein_protocol::limits::EXPORTS_MAX;
 /// Idle timeout of an export. It is longer than any pause that a running export command makes between requests.
 const EXPORT_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The exports of a node.
+/// The data exports that are open on a node.
 pub struct Exports {
     idle: Duration,
     held: Mutex<HashMap<u64, Export>>,

@@ -25,9 +25,9 @@ use tokio::sync::watch;
 
 use crate::backend::link::{BucketRangeLeaders, CoreAddress, CoreLink, LiveStream, Sender, handshake};
 
-/// After a shard's leader changes, sends keep going to the old leader for this long if messages are still in flight
-/// there. Switching could reorder them. Forwarding through a non-leader costs 1 ms, while resending an out-of-order
-/// message costs about 20 ms.
+/// After a shard's leader changes, sends keep going to the old leader for up to this long while messages are still in
+/// flight there, because switching could reorder messages. Forwarding through a non-leader costs only 1 ms, while
+/// resending an out-of-order message costs about 20 ms.
 const REROUTE_AFTER: Duration = Duration::from_millis(500);
 /// Interval between checks of whether a core still leads any shard.
 const LEADERSHIP_POLL_INTERVAL: Duration = Duration::from_millis(100);

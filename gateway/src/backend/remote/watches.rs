@@ -21,8 +21,8 @@ use crate::wire::proto;
 
 /// Number of connections whose presence watches are renewed concurrently. Each renewal request fans out to all nodes.
 const RENEW_CONCURRENCY: usize = 16;
-/// Maximum attempts per request to renew presence watches after a core node fails. The retries last much longer than
-/// that node's shards need to elect new leaders.
+/// Maximum attempts per request to renew presence subscriptions (watches) after a core node fails. Together, the
+/// attempts take much longer than that node's shards need to elect new leaders.
 const RENEW_ATTEMPTS_MAX: usize = 50;
 
 /// Registers the presence watches of all connections with the new core node. Returns when done, or when the link

@@ -201,8 +201,8 @@ impl MemoryPlan {
     }
 
     fn shared_bytes(&self) -> u64 {
-        // With thousands of shards, the fixed overhead is overestimated, because few shards use all of theirs. So
-        // assume that at least a third of the budget remains after the overhead.
+        // With thousands of shards, the fixed overhead is overestimated, because few shards use all the memory that the
+        // estimate allows them. So assume that at least a third of the budget remains after the overhead.
         self.budget.saturating_sub(self.config.fixed_overhead_bytes()).max(self.budget / 3) / 4 * 3
     }
 }

@@ -88,7 +88,7 @@ impl Expiring for AddressState {
 }
 
 impl AddressUsage {
-    /// The factor by which the address's limits are multiplied.
+    /// The factor by which the rate limits are multiplied for this IP address.
     pub(super) fn limit_multiplier(&self) -> u64 {
         1 + (self.users.len() / USERS_PER_IP_LIMIT_INCREMENT) as u64
     }

@@ -53,8 +53,8 @@ impl Limiter {
         })
     }
 
-    /// Returns the rate limiter state of an IP address. The address of a trusted proxy that reports no client address
-    /// is exempt from per-address limits.
+    /// Returns the rate limiter state of an IP address. If a trusted proxy does not report the client's address, the
+    /// proxy's own address is exempt from the per-address limits.
     pub(super) fn address(&self, ip: IpAddr, now: Instant) -> Arc<AddressState> {
         let config = &self.config;
         let lists = [&config.shared_addresses, &config.proxy_protocol_from, &config.forwarded_for_from];

@@ -207,8 +207,8 @@ impl Connection {
         Some(result)
     }
 
-    /// Like `update`, but does not wake the connection's I/O task. The returned urgency says when the caller must wake
-    /// it. `due` is the urgency of the output that this call queues.
+    /// Like `update`, but leaves it to the caller to wake the connection's I/O task. The returned urgency says how soon
+    /// the caller must do so. `due` is the urgency of the output that this call queues.
     pub fn queue<R>(&self, due: Urgency, act: impl FnOnce(&mut SharedState) -> R) -> Option<(R, Urgency)> {
         let mut shared = self.shared.lock();
         if shared.closing {

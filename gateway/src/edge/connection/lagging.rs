@@ -35,9 +35,9 @@ impl LaggingSet {
         self.count.load(Ordering::Relaxed) == 0
     }
 
-    /// Whether this connection is lagging, and so would drop a newly delivered log entry. The flag is kept per position
-    /// in the connection registry, so if the position was reused, the answer is for the connection that now occupies
-    /// it.
+    /// Whether this connection has fallen behind, and so would drop a newly delivered log entry. The flag belongs to a
+    /// position in the connection registry, not to the connection itself. If another connection has reused that
+    /// position, the result describes the new connection.
     pub fn has(&self, connection: ConnectionId) -> bool {
         let (word, bit) = self.bitmap_word_and_mask(connection);
         word.load(Ordering::Relaxed) & bit != 0

@@ -11,7 +11,8 @@ use fanout::Limits;
 
 use super::lagging::LaggingSet;
 
-/// Accounting granularity. A connection's queue is rounded down to a multiple of this.
+/// The granularity of memory accounting. The size of a connection's output queue is rounded down to a multiple of this
+/// many bytes.
 const ACCOUNTING_UNIT_BYTES: usize = 4 << 10;
 /// The reduced limit on each connection's output queue. It applies while the total output queued for all connections
 /// exceeds the gateway's budget. A client that keeps reading stays below this limit, even in the busiest group.

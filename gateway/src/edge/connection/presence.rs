@@ -2,7 +2,7 @@
 //! nodes hold this state only in memory, so the gateway keeps a copy.
 //!
 //! Invariant: this state mirrors what the core node has accepted, so that it can be registered again with another core
-//! node after a failover. Expired watches are left out.
+//! node after a failover. Expired presence subscriptions (watches) are left out.
 
 use fanout::tail::Presences;
 use hashbrown::HashMap;

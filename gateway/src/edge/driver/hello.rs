@@ -176,8 +176,9 @@ fn reply(gateway: &Gateway, connection: &Connection, request: &proto::Hello, cla
 enum DevicePosition {
     /// The device's position in each shard's log, as one log index per shard.
     Cursors(Vec<LogIndex>),
-    /// The device's cursor is from another timeline of the data (history id), for example from before a restore. The
-    /// device keeps only what the `CursorReset` push lists, and is sent everything again.
+    /// The device's sync cursor has another history id, so it comes from a different timeline of the data, for example
+    /// from before a restore. The device must keep only the data that the `CursorReset` push lists, and the server
+    /// sends it everything again.
     Otherwise(proto::CursorReset),
 }
 
@@ -202,8 +203,8 @@ fn position_from_cursor(gateway: &Gateway, cursor: Option<&proto::Cursor>) -> Re
         ));
     }
     if HistoryId(convert::id16(&cursor.history, "cursor.history")?) != gateway.history() {
-        // The cursor belongs to another timeline of the data (another history id). The current timeline is not a
-        // continuation of any earlier one, so tell the device to discard all its data.
+        // The device's sync cursor has another history id, so it comes from a different timeline of the cluster's data.
+        // The current timeline does not continue any earlier one, so tell the device to discard all its data.
         let history = convert::id_bytes(gateway.history().0);
         return Ok(DevicePosition::Otherwise(proto::CursorReset { history, forks: Vec::new() }));
     }

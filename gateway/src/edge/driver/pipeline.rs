@@ -48,8 +48,8 @@ impl SendPipeline {
         self.chosen
     }
 
-    /// Switches to the client's send epoch `epoch`, and returns whether it is new. Refuses an epoch older than the
-    /// current one.
+    /// Switches to the client's send epoch `epoch`, and returns whether it is newer than the current epoch. Returns an
+    /// error if it is older.
     pub(super) fn enter_epoch(&mut self, epoch: u32) -> Result<bool, RequestError> {
         if epoch < self.chosen {
             let what = format!("send epoch {epoch} has ended; this connection is in epoch {}", self.chosen);
@@ -65,8 +65,8 @@ impl SendPipeline {
         Ok(is_new)
     }
 
-    /// Numbers the conversation's next message. Returns its epoch (which identifies a run of consecutively numbered
-    /// sends) and its number within that epoch.
+    /// Assigns a number to the conversation's next message. Returns the message's epoch, which identifies a run of
+    /// consecutively numbered sends, and its number within that epoch.
     pub(super) fn next(&mut self, conversation: ConversationId) -> Result<(u32, u64), RequestError> {
         if let Some(place) = self.places.get_mut(&conversation) {
             if place.has_ended {

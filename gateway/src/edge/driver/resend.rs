@@ -420,8 +420,9 @@ fn is_temporary_fault(fault: &RequestError) -> bool {
         || matches!(fault.code, Code::Busy | Code::NoSpace | Code::RateLimited | Code::ReadOnly | Code::ClockSkew)
 }
 
-/// Whether the gateway itself resends a message after this error. It does if the outcome of the message, or of the
-/// message before it, is unknown. Backpressure errors are left to the client, which can wait longer and send less.
+/// Whether the gateway itself resends a message after this error. It does so if the outcome of this message, or of the
+/// message before it, is unknown. After a backpressure error, retrying is left to the client, which can wait longer and
+/// send less.
 fn should_resend(fault: &RequestError) -> bool {
     matches!(fault.code, Code::Draining | Code::Unavailable | Code::Timeout | Code::PredecessorFailed)
 }

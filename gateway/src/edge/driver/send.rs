@@ -29,8 +29,9 @@ const SAMPLE_INTERVAL: u8 = 8;
 pub(super) struct ConnectionSendState {
     gateway: Arc<Gateway>,
     connection: Arc<Connection>,
-    /// This lock keeps messages in order. It is taken before `resends`, and held while messages are forwarded. The
-    /// value inside counts sends, so that the latency of one in every [`SAMPLE_INTERVAL`] is sampled.
+    /// The lock that keeps messages in order. It must be taken before the `resends` lock, and is held while messages
+    /// are forwarded. The value inside counts sends, so that the latency of one in every [`SAMPLE_INTERVAL`] is
+    /// sampled.
     order: Mutex<u8>,
     /// Tracks the unanswered send requests. This lock is never held while messages are forwarded, because their
     /// responses may be handled synchronously.
@@ -192,8 +193,8 @@ fn should_inject_reordering(messages: usize) -> bool {
     logstore::plants::is_planted(logstore::plants::Plant::ReorderPipeline) && messages > 1
 }
 
-/// The reordering bug that tests can inject swaps the first two messages of a request. This swaps their outcomes back,
-/// so that the outcomes are in request order.
+/// Tests can inject a bug that swaps the first two messages of a request. This function swaps the outcomes of those two
+/// messages back, so that the outcomes are in request order.
 #[cfg(feature = "plants")]
 fn restore_outcome_order(mut outcomes: Vec<SendOutcome>) -> Vec<SendOutcome> {
     if should_inject_reordering(outcomes.len()) {

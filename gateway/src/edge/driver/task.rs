@@ -88,7 +88,7 @@ enum ConnectionEvent {
     Gone,
     /// The socket failed.
     Broken(std::io::Error),
-    /// A drain was requested, so no new requests may start.
+    /// The connection was asked to drain (finish its requests and close), so no new requests may start.
     Drain,
     /// Everything is written and the connection is to close.
     Finished,
@@ -453,9 +453,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
             None => {
                 self.shrink();
                 self.reset_timer();
-                // Check whether the session has ended, even if the connection receives the user's account
-                // notifications. Those are not enough: some sign-outs cause no notification, and some notifications
-                // arrive during catch-up instead of live.
+                // Check whether the sign-in session has ended, even if the connection receives the user's account
+                // notifications. The notifications alone are not enough: some sign-outs cause none, and some arrive
+                // during catch-up instead of live.
                 self.gateway.close_if_session_ended(&self.connection);
             }
         }

@@ -24,7 +24,7 @@ pub(super) fn client_address(peer: IpAddr, headers: &HeaderMap, trusted: &[Netwo
     client
 }
 
-/// Parses an address, to which some proxies add a port.
+/// Parses the IP address of one hop in a proxy header. Some proxies append a port to the address.
 fn parse_hop(hop: &[u8]) -> Option<IpAddr> {
     let text = std::str::from_utf8(hop).ok()?.trim();
     let bare = text.trim_matches(['[', ']']).parse::<IpAddr>();

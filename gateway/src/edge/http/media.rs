@@ -182,7 +182,8 @@ fn strip_mime_parameters(mime: &str) -> &str {
     mime.split(';').next().unwrap_or_default().trim()
 }
 
-/// Returns the first byte of a `Content-Range` that extends to the end of a file of `size` bytes.
+/// Parses a `Content-Range` header and returns the offset of its first byte. The range must extend to the end of a file
+/// of `size` bytes.
 fn resume_offset(range: &str, size: u64) -> Option<u64> {
     let (_, range) = range.trim().split_once(' ').filter(|(unit, _)| unit.eq_ignore_ascii_case("bytes"))?;
     let (part, all) = range.split_once('/')?;

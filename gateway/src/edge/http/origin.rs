@@ -54,7 +54,8 @@ fn is_own(origin: &Origin, request: &Request) -> bool {
     has_scheme("https") || (request.extensions().get::<TlsRequestMarker>().is_none() && has_scheme("http"))
 }
 
-/// Refuses a request from a page that is not allowed, and adds the CORS headers for a page that is.
+/// Refuses a request from a web page whose origin is not allowed. For an allowed origin, adds the CORS headers to the
+/// response.
 pub(super) async fn check_origin(State(allowed): State<AllowedOrigins>, request: Request, next: Next) -> Response {
     let origin = request.headers().get(ORIGIN).cloned();
     let mut response = match origin {

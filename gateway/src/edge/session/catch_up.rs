@@ -52,7 +52,7 @@ pub async fn run(gateway: Arc<Gateway>, connection: Arc<Connection>) {
     }
 }
 
-/// The state of the task that catches up one connection.
+/// The state of the task that sends one connection the records that it missed.
 struct CatchUpTask<'a> {
     connection: &'a Connection,
     who: SignedIn,

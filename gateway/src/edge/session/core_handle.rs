@@ -54,9 +54,9 @@ impl GatewayHandle for Gateway {
     fn change_core(&self, upto: &[Option<LogIndex>]) -> Vec<(ConnectionId, UserId)> {
         let (mut go_on, nowhere) = (Vec::new(), vec![None; upto.len()]);
         for connection in self.registry.all() {
-            // A connection can resume on the new core node only if it has a proof that its token was verified. Resuming
-            // sends one credential per connection to that node. Proofs are small enough to do this for a million
-            // connections, but tokens are not.
+            // A connection can resume on the new core node only if it has a short proof that its token was verified.
+            // Resuming sends that node one credential per connection. For a million connections, the full tokens would
+            // be too large to send, but the proofs are small enough.
             let upto = if connection.has_token_proof() { upto } else { &nowhere };
             let follow = |shared: &mut SharedState| shared.feed.as_mut().map(|feed| feed.change_core(upto));
             let Some((goes_on, then)) = connection.update(follow).flatten() else { continue };

@@ -120,8 +120,8 @@ impl Gateway {
         wait_until(deadline, || self.registry.len() == 0).await;
     }
 
-    /// Turns users away and asks the connected ones to reconnect elsewhere, waiting up to `limit` for their requests in
-    /// flight. Administrators are still served, so that they can follow or cancel the drain.
+    /// Refuses new user connections, and asks connected users to reconnect elsewhere. Waits up to `limit` for their
+    /// requests in flight. Administrators are still served, so that they can monitor or cancel the drain.
     pub(crate) async fn drain_user_connections(&self, limit: Duration) {
         self.is_drained.store(true, Ordering::SeqCst);
         let users = self.user_connections();

@@ -43,7 +43,8 @@ impl ThrottledTlsAcceptor {
         Box::pin(self.handshake(stream, within)).await.map(Box::new)
     }
 
-    /// Runs the TLS handshake. The client sends two flights of messages, and the timeout `within` applies to each.
+    /// Runs the TLS handshake. The client sends its handshake messages in two rounds (flights), and the timeout
+    /// `within` applies to each round.
     async fn handshake(&self, stream: TcpStream, within: Duration) -> io::Result<TlsStream<TcpStream>> {
         let hello = timeout(within, LazyConfigAcceptor::new(Acceptor::default(), stream)).await??;
         let answer = self.signing.run(|| self.respond_to_client_hello(hello)).await?;

@@ -37,8 +37,8 @@ use crate::wire::json::{self, Body, Written};
 use crate::wire::operation::Operation;
 use crate::wire::proto;
 
-/// Maximum size of a WebSocket message before `hello`. It equals the maximum frame size, so that the same memory
-/// reservation covers either.
+/// Maximum size of a WebSocket message before the `hello` handshake. It equals the maximum size of a protocol frame, so
+/// that one memory reservation is enough for either a message or a frame.
 const PRE_HELLO_MESSAGE_BYTES_MAX: usize = CLIENT_FRAME_BYTES_MAX;
 /// The operation number to put in the error response when a request names an unknown operation. No real operation has
 /// this number.

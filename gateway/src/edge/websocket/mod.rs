@@ -29,7 +29,7 @@ use super::session::ConnectionGuard;
 /// The name of the JSON subprotocol in `Sec-WebSocket-Protocol`.
 pub(crate) const JSON_SUBPROTOCOL: &str = "skein.json.v1";
 
-/// What the messages of a WebSocket carry.
+/// The format in which protocol frames are carried in a WebSocket's messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Encoding {
     /// Binary WebSocket messages carry the frames of the client protocol. Message boundaries need not match frame

@@ -48,9 +48,9 @@ struct Rejoining {
 }
 
 impl ReplicaLossCause {
-    /// How long to wait for the cluster to admit this node again. With a corrupt journal the node gives up after a
-    /// timeout, because the operator may have to repair the journal. With a missing journal the node has no
-    /// alternative, so it waits forever.
+    /// How long to wait for the cluster to admit this node again. If its journal is corrupt, the node gives up after a
+    /// timeout, because the operator may have to repair the journal instead. If its journal is missing, the node has no
+    /// alternative to rejoining, so it waits forever.
     fn patience(self) -> Duration {
         match self {
             ReplicaLossCause::Corrupt => CLUSTER_UNREACHABLE_TIMEOUT,

@@ -71,8 +71,8 @@ pub(in crate::node) fn refuse_removed_directory(dir: &Path) -> Result<(), StartE
     Err(removed_node_error(format!("node {node} was removed from its cluster at {removed}"), dir))
 }
 
-/// Marks the directory of a node that learns of its removal while it starts, and deletes its replicas. The journal must
-/// be closed.
+/// Handles a node that learns during startup that it was removed from the cluster: marks its data directory as removed,
+/// and deletes its replicas. The journal must already be closed.
 pub(super) fn leave_during_start(dir: &Path, node: NodeId) -> Result<(), StartError> {
     mark_removed(dir, node)?;
     delete_replicas(dir)

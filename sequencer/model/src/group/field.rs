@@ -12,7 +12,7 @@ pub(super) trait Field: Sized {
     /// Passes the value's bytes to `out`.
     fn write(&self, out: &mut impl FnMut(&[u8]));
 
-    /// Reads what `write` writes, and advances `input` past it.
+    /// Decodes a value that `write` encoded, and advances `input` past it.
     fn read(input: &mut &[u8]) -> Result<Self, Expected>;
 }
 

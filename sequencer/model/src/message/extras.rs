@@ -60,7 +60,7 @@ pub struct Quote {
     pub preview: String,
 }
 
-/// Maximum size of a preview: a few lines on a phone.
+/// Maximum size of a message's preview text, which is enough for a few lines on a phone.
 pub const PREVIEW_BYTES_MAX: usize = 512;
 
 /// Maximum number of users that one message mentions individually. For more, use `mentions_all`.
@@ -88,7 +88,8 @@ impl Extras {
         self.calls(user) || self.reply_to.as_ref().is_some_and(|quote| quote.sender == user.0)
     }
 
-    /// Decodes the extras of a stored body. Returns empty extras if they are malformed.
+    /// Decodes the extras (mentions, quote, preview and media) of a stored message body. Returns an empty value if they
+    /// are malformed.
     #[inline]
     pub fn of(kind: RecordKind, body: &[u8]) -> Extras {
         let (extras, _) = split(kind, body);

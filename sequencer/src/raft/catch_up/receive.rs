@@ -219,8 +219,8 @@ impl SegmentReceiver {
         Ok(CatchUpResponse::Nothing { vote: now })
     }
 
-    /// Builds the snapshot metadata for Raft. Rejects an offer that no valid leader could have sent, because Raft would
-    /// treat it as an internal bug and panic.
+    /// Builds the snapshot metadata for Raft. Rejects an offered snapshot that no valid leader could have sent, because
+    /// Raft would treat it as an internal bug and panic.
     fn build_snapshot_meta(&self, vote: &RaftVote, manifest: &Manifest) -> Result<SnapshotMetaOf<TypeConfig>> {
         let checkpoint = manifest.checkpoint().and_then(|sealed| Checkpoint::decode(&sealed.state));
         let is_possible =

@@ -1,9 +1,10 @@
-//! Finds the last entry of a shard's log that a point-in-time restore keeps (the cut). No entry is applied to find it,
-//! because the entries themselves contain their times and the sequence numbers of their cross-shard effects.
+//! Finds the last entry of a shard's log that a point-in-time restore keeps (the cut). This does not require applying
+//! the entries, because they contain their own timestamps and the sequence numbers of their cross-shard messages
+//! (effects).
 //!
-//! Invariant: an entry is acceptable if it is no later than the target time, and applies no cross-shard message
-//! (effect) beyond the allowed sequence number. Every entry that the restore keeps is acceptable, and the first entry
-//! that it drops is not.
+//! Invariant: the restore keeps the longest prefix of the log in which every entry is acceptable. An entry is
+//! acceptable if it is no later than the target time, and applies no cross-shard message beyond the allowed sequence
+//! number.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +31,7 @@ pub(super) struct BasePosition {
 pub(super) struct RestoreBoundary {
     /// The last log entry that the restore keeps.
     pub(super) last: LogIndex,
-    /// The log time at entry `last`.
+    /// The shard's log time (the latest entry timestamp) as of the log entry `last`.
     pub(super) time: TimeMs,
     /// Whether the shard is restored to a point earlier than the target time. That happens when its next log entry
     /// would apply a message from another shard that, as restored, has not sent that message.
@@ -47,9 +48,9 @@ impl BasePosition {
 }
 
 impl RestoreBoundary {
-    /// The sequence number of the last effect (cross-shard message) from shard `from` that the restored part of the log
-    /// has applied. Sequence numbers can restart, and `incarnation` identifies one run of them. Returns 0 if the last
-    /// effect belongs to another run.
+    /// Returns the sequence number of the last cross-shard message (effect) from shard `from` that was applied in the
+    /// restored part of the log. A shard's sequence numbers can restart, and `incarnation` is the epoch that tells the
+    /// sequences apart. Returns 0 if the last applied message is from a different epoch.
     pub(super) fn last_effect_applied_from(&self, from: ShardId, incarnation: u64) -> u64 {
         let row = self.inboxes.get(&from).copied().unwrap_or_default();
         if row.incarnation == incarnation { row.last } else { 0 }

@@ -19,7 +19,7 @@ pub struct NameRow {
     pub user: UserId,
     /// The id of the request that claimed the name.
     pub request: ClientMsgId,
-    /// Whether the claiming account has been created, which makes the claim permanent.
+    /// Whether the account that reserved this name has been created, which makes the reservation permanent.
     pub confirmed: bool,
     /// When the name was claimed, by the timestamps of the shard's log. An unconfirmed claim expires
     /// [`NameRow::CLAIM_MS`] later.
@@ -46,8 +46,8 @@ pub struct UserRow {
     /// The number of times the user has signed out of all devices. A token without a session stores the count at the
     /// time it was issued, and stops being valid when the count changes.
     pub sign_outs: u64,
-    /// Present once the account has non-default status, settings, profile or contacts. In an `Arc`, so that versions of
-    /// the row share it.
+    /// The account's status, settings, profile and contacts. `None` until one of them differs from its default. It is
+    /// in an `Arc` so that versions of the row can share it.
     pub person: Option<Arc<Person>>,
 }
 
@@ -91,7 +91,7 @@ impl UserRow {
 pub struct PhcMark(pub u64);
 
 impl PhcMark {
-    /// The fingerprint of a PHC string.
+    /// Computes the fingerprint of a password hash that is given in the PHC string format.
     pub fn of(phc: &str) -> PhcMark {
         PhcMark(xxh3_64(phc.as_bytes()))
     }

@@ -39,7 +39,8 @@ pub enum AccountStatus {
     Good,
     /// Disabled by an administrator. Nobody can sign in until it is enabled again.
     Disabled,
-    /// Permanently deleted. Its name stays taken, so that nobody can be mistaken for its former user.
+    /// The account is permanently deleted. Its name stays reserved, so that nobody else can be mistaken for the
+    /// account's former user.
     Deleted,
     /// The account is being deleted. It already appears deleted to everyone, but the server must still check for groups
     /// that the user is in, and for messages that they sent during the deletion.

@@ -205,7 +205,7 @@ impl Key {
         [TABLE_REDACTED, TABLE_REDACTED + 1].map(|table| Bytes::copy_from_slice(&[table]))
     }
 
-    /// The inverse of [`Key::encode`].
+    /// Decodes a key that was encoded by [`Key::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Key, Malformed> {
         let mut f = Fields::new(bytes, 0);
         let key = match f.u8()? {

@@ -183,7 +183,7 @@ pub(crate) fn put_signal(body: &SignalBody) -> Bytes {
     out.freeze()
 }
 
-/// The inverse of [`put_signal`].
+/// Decodes the body of a notification record, as encoded by [`put_signal`].
 pub(crate) fn read_signal(bytes: &[u8]) -> Result<SignalBody, Malformed> {
     let mut f = Fields::new(bytes, 0);
     let version = f.u8()?;

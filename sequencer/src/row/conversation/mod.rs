@@ -24,8 +24,8 @@ pub struct ConversationRow {
     pub direct: Option<DirectRow>,
     /// The name, owner and member count of a group. `None` for other conversations.
     pub group: Option<Box<GroupRow>>,
-    /// Rarely needed state, present for example if messages were removed from the conversation or it has its own
-    /// retention policy. In an `Arc`, so that versions of the row share it.
+    /// State that few conversations need. It is present if, for example, messages were removed from the conversation or
+    /// it has its own retention policy. It is in an `Arc` so that versions of the row can share it.
     pub upkeep: Option<Arc<Upkeep>>,
     /// The group's settings, if it has any besides its name. They are here rather than in `group`, so that sending a
     /// message needs only one `Option` check to see that no setting restricts it. The `Arc` lets versions of the row

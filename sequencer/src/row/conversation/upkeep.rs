@@ -110,15 +110,15 @@ impl Upkeep {
         seq < self.floor.before || self.is_recalled(seq)
     }
 
-    /// The number of recalled messages that were sent by others than `user`, and whose ordinal (number among the
-    /// messages that count as unread) is in `(above, upto]`.
+    /// Counts the recalled messages that were not sent by `user` and whose ordinal is in `(above, upto]`. A message's
+    /// ordinal is its position among the messages that can count as unread.
     pub fn recalled_of_others(&self, user: UserId, above: Ordinal, upto: Ordinal) -> u64 {
         let from = self.recalled.partition_point(|each| each.ordinal <= above);
         let within = self.recalled[from..].iter().take_while(|each| each.ordinal <= upto);
         within.filter(|each| each.sender != user).count() as u64
     }
 
-    /// Whether all fields have their default values.
+    /// Whether all of these rarely needed conversation fields have their default values.
     pub fn is_empty(&self) -> bool {
         *self == Upkeep::default()
     }

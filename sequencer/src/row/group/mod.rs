@@ -173,7 +173,7 @@ impl GroupSettings {
 }
 
 impl ConversationRow {
-    /// Stores the settings, or none if they are all defaults.
+    /// Stores the group's settings. If they all have their default values, stores `None` instead.
     pub(crate) fn set_settings(&mut self, settings: GroupSettings) {
         self.settings = (!settings.is_empty()).then(|| Arc::new(settings));
     }

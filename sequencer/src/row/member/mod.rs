@@ -16,7 +16,7 @@ use crate::row::{InGroup, PersonalRow};
 /// last one that a departing member receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Interval {
-    /// The record that made the user a member.
+    /// The seq_id of the record that made the user a member.
     pub join: SeqId,
     /// The first seq_id after the membership ended. `None` while the user is still a member.
     pub end: Option<SeqId>,
@@ -56,8 +56,9 @@ pub struct MemberRow {
     pub read: SeqId,
     /// The conversation's ordinal (its running count of messages that count as unread) at seq_id `read`.
     pub read_ordinal: Ordinal,
-    /// The conversation's running count of messages that count as unread (its ordinal), taken just before the member
-    /// last joined. If they have cleared the conversation since then, it is the count at the last cleared record.
+    /// The conversation's ordinal just before the member last joined. The ordinal is the running count of messages of
+    /// the kinds that can be unread. If the member has cleared the conversation since joining, this is the ordinal of
+    /// the last cleared record.
     pub join_ordinal: Ordinal,
     /// The conversation's running message count (its ordinal) and the log timestamp at the moment when the user last
     /// left. Both are 0 if they never left. After leaving, the user's conversation list shows nothing newer than this

@@ -120,7 +120,8 @@ impl Changed {
         self.reactions.iter().filter(|reaction| reaction.count > 0)
     }
 
-    /// An index in `reactions` that a new reaction can use. `None` if the message has the maximum number of reactions.
+    /// Returns a free index in `reactions` for a new kind of reaction, or `None` if the message already has the maximum
+    /// number of different reactions.
     pub(crate) fn free_reaction_index(&self) -> Option<usize> {
         let unused = self.reactions.iter().position(|reaction| reaction.count == 0);
         unused.or((self.reactions.len() < Self::REACTIONS_MAX).then_some(self.reactions.len()))

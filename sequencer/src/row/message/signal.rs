@@ -36,7 +36,7 @@ pub enum News {
 }
 
 impl News {
-    /// All kinds, in the order of their numbers.
+    /// All kinds of notification, in the order of their numeric codes.
     pub const ALL: [News; 13] = [
         News::Asked,
         News::Accepted,
@@ -59,7 +59,7 @@ impl News {
         self as u8 + 1
     }
 
-    /// The kind with this number.
+    /// Returns the kind of notification that has this numeric code, if there is one.
     pub fn from_number(number: u8) -> Option<News> {
         News::ALL.into_iter().find(|news| news.number() == number)
     }

@@ -1,7 +1,7 @@
-//! The erasures in progress in a shard.
+//! The erasures of users' messages that are in progress in a shard.
 //!
-//! Invariants: the list is in ascending user order. A user stays listed until no replica holds a readable copy of their
-//! messages, and until then every reader omits the bodies.
+//! Invariants: the list is sorted by user id. A user stays listed until no replica holds a readable copy of their
+//! messages. While a user is listed, all reads omit the bodies of their erased messages.
 
 use std::sync::Arc;
 

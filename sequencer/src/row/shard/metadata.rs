@@ -24,7 +24,8 @@ impl fmt::Debug for ClusterMetadata {
 }
 
 impl ClusterMetadata {
-    /// Maximum number of items: enough for the nodes, gateways and settings of a large cluster.
+    /// Maximum number of items in the cluster metadata. This is enough for the nodes, gateways and settings of a large
+    /// cluster.
     pub const MAX: usize = 1024;
     /// Maximum combined size in bytes of one metadata item's name and value. With this limit, the cluster's metadata
     /// totals at most 1 MiB. It is usually a few KiB.

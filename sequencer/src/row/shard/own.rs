@@ -118,8 +118,9 @@ impl OwnRow {
         log.max(entry.min(TIME_MAX))
     }
 
-    /// Issues the next record id, which consists of a millisecond, the shard and a counter. The id is based on the log
-    /// time, but is always above the previous id. If the counter overflows, the id uses the next millisecond.
+    /// Issues the next record id, which consists of a timestamp in milliseconds, the shard id and a counter. The
+    /// timestamp is based on the log time, but the id is always greater than the previous id. If the counter overflows,
+    /// the id uses the next millisecond.
     pub fn next_server_msg_id(&mut self) -> ServerMsgId {
         let (ms, counter) = advance_id_counter(&mut self.last_record, self.time, OwnRow::RECORD_IDS_PER_MS);
         ServerMsgId::pack(TimeMs(ServerMsgId::EPOCH_MS + ms), self.shard, counter)

@@ -1,4 +1,4 @@
-//! Counts of the messages that a shard has trimmed.
+//! Counts of the messages that a shard has trimmed (removed from the start of a conversation's history).
 
 use logstore::id::TimeMs;
 
@@ -6,10 +6,10 @@ use logstore::id::TimeMs;
 /// The retention job uses the counts to enforce its daily limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Trimmed {
-    /// The day of the last trim, in days since the epoch.
+    /// The last day on which old messages were trimmed (removed), as a number of days since the Unix epoch.
     pub day: u64,
-    /// The number of messages trimmed on the day in the `day` field. Only message kinds that count as unread are
-    /// included.
+    /// The number of messages trimmed (removed) on the day given by the `day` field. Only message kinds that can count
+    /// as unread are included.
     pub on_day: u64,
     /// The total number of messages ever trimmed, including only the kinds that count towards unread totals.
     pub ever: u64,

@@ -1,7 +1,8 @@
-//! Limits the forwarded requests that wait for a shard which makes no progress.
+//! Limits the number of forwarded requests that wait for a shard which makes no progress.
 //!
-//! All shards share one stream of forwarded requests between two nodes, with a limit on the unanswered requests. A
-//! leader that has lost its majority answers none, so its requests would fill the stream and block the other shards.
+//! Between two nodes, all shards share one stream of forwarded requests, which allows only a limited number of
+//! unanswered requests. A leader that has lost its majority answers no requests, so the requests to it would fill the
+//! stream and block the other shards.
 //!
 //! Invariant: a shard that has applied no entry for [`STALL_TIME`] keeps at most [`STALLED_REQUESTS_MAX`] requests
 //! waiting. A shard that makes progress is not limited.

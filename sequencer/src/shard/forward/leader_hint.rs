@@ -1,8 +1,8 @@
-//! Chooses the node to forward proposals to. That is the leader according to the local Raft replica, unless that node
-//! has redirected this one to another node. Such a redirect is called a leader hint.
+//! Chooses the node to forward proposals to. This is normally the leader according to the local Raft replica. If that
+//! leader has answered with a redirect to another node (a leader hint), the hinted node is chosen instead.
 //!
-//! Invariants: a leader hint (a redirect from another node) is used only until the locally known leader changes. A hint
-//! is discarded if the hinted node fails the request without naming another leader.
+//! Invariants: a leader hint is used only until the locally known leader changes. A hint is discarded if the hinted
+//! node fails the request without naming another leader.
 
 use logstore::id::NodeId;
 use parking_lot::Mutex;

@@ -179,7 +179,8 @@ impl LeaderEndpoint {
         self.core.shard()
     }
 
-    /// Accepts a request forwarded by another node. A proposal is queued at the proposer by the time this returns.
+    /// Accepts a request forwarded by another node. If the request is a proposal, it is already in the queue of this
+    /// shard's proposer task when this function returns.
     pub(crate) fn accept_forwarded_request(
         self: &Arc<Self>,
         bytes: &Bytes,

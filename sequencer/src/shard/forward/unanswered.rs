@@ -1,9 +1,9 @@
 //! Tracks pipelined proposals (a connection's ordered sends) that were passed directly to this node's proposer and have
 //! no response yet.
 //!
-//! A leader that loses its majority stays leader, and its entries neither commit nor fail. This module then fails the
-//! waiting proposals with an unknown outcome, as if they had been forwarded and lost. Each reply callback is still
-//! called exactly once.
+//! A leader that loses contact with the majority remains leader, so its entries neither commit nor fail. In that case,
+//! this module fails the waiting proposals with an "unknown outcome" error, as if they had been forwarded to another
+//! node and lost. Each reply callback is still called exactly once.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -23,8 +23,8 @@ type SharedReply = Mutex<Option<Reply>>;
 pub(in crate::shard) struct UnansweredProposals(Mutex<VecDeque<(Instant, Weak<SharedReply>)>>);
 
 impl UnansweredProposals {
-    /// Starts tracking a proposal. Returns it with a shared reply callback, so that [`UnansweredProposals::refuse_overdue`] can
-    /// also answer it.
+    /// Starts tracking a proposal. Returns the proposal with its reply callback replaced by a shared one, so that
+    /// [`UnansweredProposals::refuse_overdue`] can also call it.
     pub(crate) fn track_proposal(&self, proposal: Proposal, now: Instant) -> Proposal {
         let Proposal { commands, pipeline, reply } = proposal;
         let shared = Arc::new(Mutex::new(Some(Reply::new(reply, commands.len()))));

@@ -35,8 +35,9 @@ pub struct MemberOptions {
     pub peers: Option<PeerList>,
     /// A callback that durably stores each newer version of the peer list.
     pub store_peers: Box<StorePeers>,
-    /// The generation (part of the replica id) that the cluster assigned to the node's replicas when the node joined.
-    /// Set it only in the process that performed that join.
+    /// The generation number that the cluster assigned to the node's replicas when the node joined. It is part of the
+    /// replica id, and distinguishes them from the node's earlier replicas. Set it only in the process that performed
+    /// that join.
     pub joined: Option<u32>,
     /// The node's new address, if it differs from the address that its peers know.
     pub new_address: Option<String>,
@@ -166,8 +167,8 @@ pub(crate) async fn open_replicas(opener: ShardOpener, membership: Arc<Membershi
     }
 }
 
-/// Stores the replica id for every shard of a node that has joined, before any of its replicas starts. Returns whether
-/// all the replicas are new, in which case they cannot have acknowledged any log entry.
+/// On a node that has joined the cluster, stores the replica id for every shard, before any of the replicas starts.
+/// Returns whether all the replicas are new, in which case they cannot have acknowledged any log entry.
 async fn create_missing_replicas(opener: &ShardOpener, replica: ReplicaId) -> Result<bool> {
     if replica.generation() == 0 {
         return Ok(false);

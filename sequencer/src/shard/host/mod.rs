@@ -79,9 +79,9 @@ impl Sequencer {
         Sequencer::open_restored(options, None, journal, clock).await
     }
 
-    /// Like `open`, for shards that may have been restored from a backup. `from` is the backup's history id, which
-    /// identifies the timeline of its data. Shards that still have that id first switch to the history id in `options`.
-    /// They also increment their incarnation number, which is the epoch of their messages to other shards.
+    /// Like `open`, but for shards that may have been restored from a backup. A history id identifies one timeline of
+    /// the data, and `from` is the backup's. Each shard that still has the id `from` first switches to the history id
+    /// in `options`. It also increments its incarnation number, which is the epoch of its messages to other shards.
     pub async fn open_restored(
         options: SequencerOptions,
         from: Option<HistoryId>,

@@ -87,7 +87,7 @@ impl Drop for RecoveredShards {
     }
 }
 
-/// Opens a node's replicas, and owns what they share.
+/// Opens a node's shard replicas, and owns the resources that they share.
 pub(crate) struct ShardOpener {
     pub(super) options: SequencerOptions,
     /// If the shards were restored from a backup, the backup's history id. A history id identifies one timeline of a
@@ -229,7 +229,8 @@ impl ShardOpener {
         running.others.push(runtime::spawn(sealing::run_merges(shard.clone(), self.sealing.clone())));
     }
 
-    /// Starts the tasks that propose `Seal` and `Merge` commands while this node leads the shard.
+    /// Starts the tasks that propose `Seal` commands (write a segment file) and `Merge` commands (merge segment files)
+    /// while this node leads the shard.
     fn spawn_sealing_triggers(&self, shard: &Arc<Shard>, running: &mut RunningTasks) {
         let when = SealPolicy { bytes: self.options.seal_bytes, age_ms: self.options.seal_age.as_millis() as u64 };
         running.others.push(runtime::spawn(sealing::propose_seals(shard.clone(), when)));
@@ -349,7 +350,7 @@ impl ShardOpener {
         Ok(StartedShard { core, group })
     }
 
-    /// Lets peers reach a Raft group, and the ticker drive it.
+    /// Registers a Raft group, so that requests from peers reach it and it receives timer ticks.
     fn register(&self, group: &Group) {
         self.others.replicas.register_group(group.clone());
         self.ticker.watch(self.options.node, group.clone());

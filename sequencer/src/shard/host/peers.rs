@@ -31,7 +31,8 @@ impl Sequencer {
     /// The reason that [`Sequencer::ask_node`] returns if the node answers its peers, but has not opened its shards yet.
     pub const NODE_IS_STARTING: &str = crate::rpc::NODE_IS_STARTING;
 
-    /// Sends an opaque request to the higher layers of another node. On failure, returns a human-readable reason.
+    /// Sends a request to another node. The sequencer does not interpret it, but passes it to the layers above on that
+    /// node. On failure, returns a human-readable reason.
     pub async fn ask_node(&self, node: NodeId, question: Bytes) -> std::result::Result<Bytes, String> {
         let nodes = self.running_peer_connections().ok_or("this node is not part of a cluster")?;
         nodes.tonic.send_request(node, question).await.map_err(|status| status.message().to_string())
@@ -59,7 +60,7 @@ impl Sequencer {
         }
     }
 
-    /// The cluster metadata, as far as this node has applied it.
+    /// The cluster metadata, as of the last log entry that this node has applied.
     pub fn facts(&self) -> ClusterMetadata {
         self.shards()[0].read(|state, _| state.facts().clone())
     }

@@ -67,8 +67,8 @@ pub(in crate::shard) struct Snapshotter {
 impl Sequencer {
     /// Takes a causally consistent snapshot of all shards. Returns once every shard has committed its `Seal` command,
     /// which moves entries to segment files. Use [`ConsistentSnapshot::sealed`] to wait for those files. If
-    /// `every_shard` is set, even shards that applied nothing since their last `Seal` commit a new one, so that every
-    /// shard's last entry has the snapshot's time.
+    /// `every_shard` is set, a shard commits a new `Seal` even if it has applied nothing since its previous one. The
+    /// last entry of every shard then has the snapshot's timestamp.
     pub async fn cut(&self, every_shard: bool) -> Result<ConsistentSnapshot> {
         let shards = self.cutter.seal_all(every_shard).await?;
         Ok(ConsistentSnapshot { cutter: self.cutter.clone(), every_shard, shards })

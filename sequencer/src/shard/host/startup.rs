@@ -14,7 +14,7 @@ use crate::raft::group::Group;
 use crate::rpc::ClusterNode;
 use crate::shard::Sequencer;
 
-/// Maximum number of shards listed in a description.
+/// Maximum number of shards that are listed individually in a human-readable description.
 const SHARDS_LISTED_MAX: usize = 8;
 
 /// The progress of a [`Sequencer`] that is being opened. Clones share it.

@@ -28,7 +28,7 @@ const CHUNK_BYTES_MAX: u32 = 4 << 20;
 #[derive(Clone)]
 pub(super) struct MaintenancePeers(Option<Arc<dyn Transport>>);
 
-/// The other nodes' manifests of one shard.
+/// The manifests (lists of segment files) that the other nodes have for one shard.
 pub(super) struct PeerManifests {
     pub(super) found: Vec<(NodeId, Manifest)>,
     /// The nodes that did not respond.

@@ -85,7 +85,8 @@ impl Scrubber {
         self.signal.notify_one();
     }
 
-    /// Marks a scrub as running if one is requested or due. Otherwise returns how long to wait before asking again.
+    /// Marks a scrub (a background check of stored files for corruption) as running if one is requested or due.
+    /// Otherwise returns how long to wait before calling this again.
     fn try_begin(&self, now: Instant) -> Result<(), Duration> {
         let (mut schedule, mut progress) = (self.schedule.lock(), self.progress.lock());
         if !progress.is_requested && schedule.next.is_none_or(|next| next > now) {

@@ -27,8 +27,8 @@ const UNSEALED_RECORD_BYTES: u64 = 64;
 /// A Raft follower with more unapplied entries than this counts as lagging. It is not asked to write a segment early,
 /// because its unapplied entries may already include a `Seal` command, which writes one.
 const LAG_ENTRIES_MAX: u64 = 256;
-/// Old message ids leave the deduplication window only when a new log entry is applied. This is how long to wait for
-/// normal traffic to produce such an entry, before proposing a no-op entry.
+/// How long to wait for normal traffic to produce a log entry before proposing a no-op entry. An entry is needed
+/// because old message ids leave the deduplication window only when a new log entry is applied.
 const DEDUP_EXPIRY_GRACE_MS: u64 = 2_000;
 /// On an idle shard, a no-op entry is proposed to expire the message ids in the dedup window. This is done only if the
 /// ids take at least this many bytes, or if memory is short.

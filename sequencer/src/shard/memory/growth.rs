@@ -15,7 +15,8 @@ const DEDUP_GROWTH_PERIODS: u64 = 30;
 /// with a delay of a second or more.
 const RESIDENT_GROWTH_PERIODS: u64 = 2;
 
-/// The recent growth of the dedup window and of the process's resident size.
+/// The recent growth of two sizes: the memory used by the deduplication window (recent message ids), and the process's
+/// resident size.
 #[derive(Default)]
 pub(super) struct RecentMemoryGrowth {
     dedup: RecentSizeIncrease,

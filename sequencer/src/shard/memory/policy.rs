@@ -1,9 +1,9 @@
-//! The memory budget's policy: from one measurement it decides the cache limits, which shards write a segment file
-//! early, and whether to refuse messages. It uses no clock and does no I/O.
+//! The memory budget's policy. From one measurement of memory use, it decides the cache limits, which shards write a
+//! segment file early, and whether to refuse messages. It uses no clock and does no I/O.
 //!
-//! Invariant: refusals of messages always end. Messages are refused only because of memory that is freed by writing
-//! segment files, or that expires over time. A high resident size of the process lowers the limit on that memory, but
-//! never to zero, because the resident size also depends on connections and the allocator.
+//! Invariant: a period in which messages are refused always ends. Messages are refused only because of memory that is
+//! freed by writing segment files, or that expires over time. If the process's resident size is high, the limit on that
+//! memory is lowered. It never drops to zero, because the resident size also depends on connections and the allocator.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -189,9 +189,10 @@ impl MemoryPolicy {
     }
 }
 
-/// Selects the shards to seal, that is, to flush from the journal to segments. Those with the most unflushed data come
-/// first, until the total left would be well below `target`. Shards led by other nodes are selected only once the total
-/// reaches 1.5 times the target. If all nodes have the same budget, their leaders will have flushed them before that.
+/// Selects the shards to seal, that is, to flush from the journal to segments. Shards with the most unflushed data are
+/// selected first, until the remaining unflushed data is well below `target`. Shards led by other nodes are selected
+/// only once the unflushed total reaches 1.5 times `target`. If all nodes have the same memory budget, the leaders of
+/// those shards flush them before that happens.
 fn select_shards_to_seal(shards: &[ShardLoad], target: u64) -> Vec<usize> {
     let mut open: Vec<usize> = (0..shards.len()).filter(|at| shards[*at].can_seal).collect();
     let total: u64 = open.iter().map(|at| shards[*at].unsealed_bytes).sum();

@@ -42,14 +42,14 @@ const LOOKUPS_PER_SECOND: u64 = 100;
 /// sender's rate limit.
 const SENDERS_MAX: usize = 16_384;
 
-/// A token bucket per sender.
+/// Limits the rate at which each sender's old message ids are looked up, with one token bucket per sender.
 #[derive(Default)]
 pub(crate) struct SenderLookupRateLimiter {
     senders: HashMap<UserId, TokenBucket>,
 }
 
 struct TokenBucket {
-    /// The available tokens, in thousandths of a lookup.
+    /// The tokens available in the rate limiter's bucket. One lookup costs 1,000 tokens.
     tokens: u64,
     at: TimeMs,
 }

@@ -76,7 +76,7 @@ impl MemberLookups {
         }
     }
 
-    /// Discards all lookups, because no command waits for them any more.
+    /// Discards all pending member lookups, because no command is waiting for them any more.
     pub(super) fn clear(&mut self) {
         self.reads.clear();
     }

@@ -78,8 +78,8 @@ impl PendingProposal {
         work
     }
 
-    /// Removes the next command from the proposal, so that it can wait without holding up the others. Returns the rest
-    /// of the proposal and a proposal with only that command.
+    /// Removes the next command from the proposal, so that the command can wait without holding up the others. Returns
+    /// two proposals: one with the remaining commands, and one with only the removed command.
     pub(super) fn split_off_next_command(self) -> (PendingProposal, PendingProposal) {
         let mut work = self.into_split_reply_mode();
         let ReplyMode::Pieces(pieces) = &work.results else {

@@ -19,7 +19,7 @@ const USERS_PER_BATCH: usize = 1024;
 /// Scanning a class examines a few hundred users, even if few of them belong to it.
 const USER_HASH_PARTITIONS_PER_BATCH: usize = 32;
 
-/// A member scan in progress.
+/// The state of an unfinished scan over a conversation's members.
 pub struct MemberScan {
     core: Arc<ShardCore>,
     next: ScanPhase,

@@ -16,7 +16,8 @@ use crate::{Error, Result};
 /// Maximum bytes of log entries read from the journal in one call.
 const JOURNAL_READ_BYTES_MAX: usize = 4 << 20;
 
-/// The payloads of the log entries between two `Seal` commands (one generation).
+/// The payloads of the log entries between two `Seal` commands. These entries are called a generation, and are written
+/// to one segment file.
 pub(super) struct GenerationEntries {
     shard: ShardId,
     after: LogIndex,
@@ -53,7 +54,7 @@ impl GenerationEntries {
         self.payloads.push(payload);
     }
 
-    /// The log index just before the first entry in this list.
+    /// The index of the log entry just before the first entry in this list.
     pub(super) fn after(&self) -> LogIndex {
         self.after
     }

@@ -41,7 +41,7 @@ pub(super) fn is_disk_full(error: &Error) -> bool {
     matches!(error, Error::Log(logstore::Error::Io { source, .. }) if source.kind() == io::ErrorKind::StorageFull)
 }
 
-/// A run of consecutive failures.
+/// Tracks consecutive failures to write or merge segment files.
 #[derive(Clone, Debug)]
 pub(super) struct FailureStreak {
     /// The latest error message.

@@ -108,7 +108,7 @@ pub(crate) struct Sealing {
 /// Compaction's progress in dropping removed data from segments.
 #[derive(Default)]
 struct RemovedDataCleanupProgress {
-    /// Whether an operator has requested that all removed data be dropped now.
+    /// Whether an operator has requested an immediate compaction, to delete all removed data from the segment files.
     compacting: bool,
 }
 
@@ -206,8 +206,8 @@ impl Sealing {
         self.progress.lock().frozen.front().cloned()
     }
 
-    /// Records that the oldest queued flush of the journal, number `generation`, has been published as a segment. Does
-    /// nothing if segments installed from another replica have made that flush obsolete.
+    /// Records that the segment for the oldest queued journal flush has been published. `generation` is the number of
+    /// that flush. Does nothing if segments installed from another replica have made the flush obsolete.
     fn publish(&self, generation: u64) {
         let mut progress = self.progress.lock();
         let Some(PendingSeal { checkpoint, .. }) =
@@ -260,13 +260,13 @@ impl Sealing {
         self.progress.lock().merges = trouble;
     }
 
-    /// The number of failed sealing attempts since startup.
+    /// The number of failed attempts since startup to seal (write journal entries to a segment file).
     pub(crate) fn failure_count(&self) -> u64 {
         self.progress.lock().failures
     }
 
     /// Returns the message of the persistent error, if any, that currently prevents writing segment files. `before` is
-    /// an earlier value of `failure_count`; returns `None` if no attempt has failed since then.
+    /// a value that `failure_count` returned earlier. The result is `None` if no attempt has failed since then.
     pub(crate) fn persistent_error_since_failure_count(&self, before: u64) -> Option<String> {
         let progress = self.progress.lock();
         let trouble = progress.seals.as_ref().filter(|trouble| trouble.is_lasting && progress.failures > before)?;
@@ -327,8 +327,9 @@ impl Sealing {
         &self.erasure
     }
 
-    /// Returns a channel that yields the shard's segments once the segment written for `Seal` command number
-    /// `generation` is visible to readers. The channel closes without a value if the shard stops first.
+    /// Returns a channel that yields the shard's segments once a particular segment is visible to readers: the one
+    /// written for `Seal` command number `generation`. (A `Seal` moves log entries to a segment file.) The channel
+    /// closes without a value if the shard stops first.
     pub(crate) fn wait_for_segments_of_seal(&self, generation: u64) -> oneshot::Receiver<Arc<SegmentSet>> {
         let (give, take) = oneshot::channel();
         let mut wanted = self.wanted.lock();
@@ -339,8 +340,8 @@ impl Sealing {
         take
     }
 
-    /// Reports that the segment for `Seal` command number `generation` is now readable. Sends the shard's segments,
-    /// `sealed`, to every caller that waits for that segment or an earlier one.
+    /// Reports that the segment written for `Seal` command number `generation` is now readable. `sealed` is the shard's
+    /// current set of segments. It is sent to every caller that waits for the new segment or for an earlier one.
     pub(crate) fn notify_segment_published(&self, generation: u64, sealed: &Arc<SegmentSet>) {
         let mut wanted = self.wanted.lock();
         for (_, give) in wanted.extract_if(.., |(at, _)| *at <= generation) {

@@ -10,7 +10,7 @@ use logstore::{Journal, Manifest, SegmentSet};
 
 use crate::shard::core::ShardCore;
 
-/// Calls `prepare` for a repaired segment, and puts that segment in the manifest in place of the segments that cover
+/// Calls `prepare` to obtain a repaired segment. In the manifest, that segment then replaces the segments that cover
 /// the same part of the log. Does nothing if `prepare` returns `None`. This blocks the calling thread, and must be
 /// called while compaction is paused.
 pub(crate) fn publish_repaired_segment(
@@ -27,8 +27,8 @@ pub(crate) fn publish_repaired_segment(
     let absorbed = core.rows().store().map_or(0, |store| store.mark().ordinal);
     let is_same_segment = before.manifest().segments().iter().any(|listed| listed.id() == info.id());
     if !is_same_segment && (info.span.first.0..=info.span.last.0).contains(&absorbed) {
-        // The state store refers to a segment that is no longer in the manifest, so the compaction task must rebuild
-        // the store.
+        // The state store (the on-disk B-tree of state rows) refers to a segment that is no longer in the manifest, so
+        // the compaction task must rebuild the store.
         core.rows().lose_store();
     }
     core.switch_to_compacted_segments(after);

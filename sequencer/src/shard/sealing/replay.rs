@@ -21,7 +21,7 @@ use crate::shard::core::{CoreOptions, ShardCore};
 use crate::state::{InboxRow, ShardState};
 use crate::{BatchBuilder, Command, Error, Result};
 
-/// Block cache size. There are no other readers during a replay.
+/// The size of the block cache. A small cache is enough, because there are no other readers during a replay.
 const BLOCK_CACHE_BYTES: u64 = 8 << 20;
 /// The size of the cache of state rows during a replay. Applying one log entry can touch a few thousand rows.
 const ROW_CACHE_BYTES: usize = 32 << 20;

@@ -104,8 +104,8 @@ fn apply_segment_deltas(
     Ok(mark)
 }
 
-/// Returns a usable state store: one whose rows are the state at the end of one of the shard's current segments, or
-/// else an empty one.
+/// Returns a usable state store (the on-disk B-tree of state rows). If the existing store holds the state as of the end
+/// of one of the shard's current segments, it is kept. Otherwise the result is an empty store.
 fn matching_or_empty_store(
     disk: &Arc<dyn Disk>,
     rows: &SealedRows,

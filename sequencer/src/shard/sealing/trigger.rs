@@ -35,7 +35,7 @@ struct Generation {
 /// The size and age thresholds at which a shard's new journal entries are written to a segment file (sealed).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SealPolicy {
-    /// Size threshold, in bytes of entries.
+    /// A segment file is written once the log entries that are not yet in segments reach this many bytes.
     pub(crate) bytes: u64,
     /// The age, by log timestamps, at which entries are moved to a segment file (sealed). It applies only if those
     /// entries hold a record or total more than `SKIP_EMPTY_SEGMENT_BYTES_MAX`.

@@ -88,7 +88,8 @@ impl ShardState {
         }
     }
 
-    /// Reserves the look-alike form (Unicode confusable skeleton) of a user's name, unless it is already taken.
+    /// Reserves the look-alike form of a user's name (its Unicode confusable skeleton, which similar-looking names
+    /// share), unless that form is already taken.
     pub(super) fn reserve_confusable_name(&mut self, name: String, user: UserId, request: ClientMsgId) {
         let now = self.own.time;
         if self.names.get(name.as_str()).is_none_or(|row| row.is_expired(now)) {

@@ -173,8 +173,9 @@ impl ConversationRow {
 }
 
 impl DirectRow {
-    /// Stores who may send in this 1:1, as reported by the shard that holds one user's account. The bit mask `home`
-    /// identifies that shard: bit 0 for the user with the lower id, bit 1 for the higher, or both bits.
+    /// Stores who may send in this 1:1 conversation, as reported by the shard that holds one user's account. The bit
+    /// mask `home` says whose account that shard holds: bit 0 for the user with the lower id, bit 1 for the user with
+    /// the higher id, or both bits if it holds both accounts.
     fn store_reported_send_permissions(&mut self, home: u8, [low, high]: [bool; 2], exists: bool) {
         let set = |bits: &mut u8, on: bool| *bits = if on { *bits | home } else { *bits & !home };
         set(&mut self.heard, true);

@@ -5,8 +5,8 @@
 //! - A message keeps the lifetime that was in force when it was sent.
 //! - A change of message lifetime is appended to the conversation as a record, so all members learn of it in order.
 //! - This module reads no clock. Code that reads messages compares their expiry time with the current time.
-//! - Compaction reads a conversation's message lifetimes from the newest row that was written to a segment. So once a
-//!   conversation has had a lifetime, it must always record its current setting.
+//! - Once a conversation has had a message lifetime, it must always record its current setting. Compaction reads the
+//!   lifetimes from the newest row that was written to a segment, and would otherwise find an outdated setting.
 
 use logstore::id::{SeqId, TimeMs};
 use logstore::{Lifetime, RecordKind};
@@ -17,10 +17,10 @@ use crate::state::message::send::authorise_write;
 use crate::{Applied, GroupEdit, GroupEdited, Outcome, Refusal, Send};
 
 impl Upkeep {
-    /// Maximum length of a conversation's history of message lifetime settings. An earlier setting stays in the history
-    /// only if messages were sent under it. Reading a page of messages checks every setting. At the limit, the lifetime
-    /// cannot change until the conversation's old records are trimmed. The last place is reserved for turning expiry
-    /// off, so that no conversation is stuck with disappearing messages.
+    /// Maximum length of a conversation's history of message lifetime settings. It is limited because reading a page of
+    /// messages checks every setting. An earlier setting stays in the history only if messages were sent under it. At
+    /// the limit, the lifetime cannot change until the conversation's old records are trimmed. The last entry is
+    /// reserved for turning expiry off, so that no conversation is stuck with disappearing messages.
     pub const LIFETIMES_MAX: usize = 128;
 
     /// Whether a list of message lifetimes is valid: it has 1 to `LIFETIMES_MAX` items, in strictly ascending order of
@@ -82,7 +82,8 @@ impl ConversationRow {
 }
 
 impl ShardState {
-    /// Applies an edit to a 1:1. Only the message lifetime can be changed, by either user who may write there.
+    /// Applies a settings change to a 1:1 conversation. Only the message lifetime can be changed. Either user may
+    /// change it, provided that they may write to the conversation.
     pub(in crate::state) fn edit_direct(
         &mut self,
         key: &MessageKey,

@@ -45,9 +45,9 @@ impl OutboxRow {
     /// MB on the sending shard. If the target is unresponsive, clients see timeouts long before the limit is reached.
     pub const EFFECTS_MAX: usize = 100_000;
 
-    /// The number of cross-shard messages (effects) in one page. A segment stores an outbox as such pages. A page takes
-    /// about 20 KiB if its messages create accounts, and below 16 MiB even with the largest messages that a log entry
-    /// can hold.
+    /// The number of cross-shard messages (effects) per page. A segment stores a shard's outbox of such messages in
+    /// pages. A page takes about 20 KiB if its messages create accounts, and less than 16 MiB even with the largest
+    /// messages that a log entry can hold.
     pub const PAGE_LEN: u64 = OutboxHead::PAGE_LEN;
 
     fn next_sequence_number(&self) -> u64 {

@@ -43,8 +43,8 @@ pub(in crate::state) struct NonTableStateSnapshot {
     redactions: UnsealedRedactions,
 }
 
-/// The state rows that changed between two `Seal` commands. Holding this value keeps them in memory, so drop it when
-/// their segment is published.
+/// The state rows that changed between two `Seal` commands (which move log entries to a segment file). The rows stay in
+/// memory while this value exists, so drop it once the segment that stores them is published.
 #[derive(Clone, Debug)]
 pub struct FrozenGeneration {
     at: Arc<NonTableStateSnapshot>,

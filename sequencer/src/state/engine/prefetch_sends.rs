@@ -18,7 +18,8 @@ use crate::table::PrefetchTarget;
 /// The number of send commands whose rows are located in memory in one batch, for prefetching. It is large enough that
 /// many TLB misses overlap, but small enough that the results are still in the CPU's caches when they are used.
 const SENDS_PER_BATCH: usize = 64;
-/// Prefetch distance in sends, chosen to cover the memory latency.
+/// How many send commands ahead the rows are prefetched into the CPU cache. The distance is chosen to hide the memory
+/// latency.
 const PREFETCH_DISTANCE: usize = 4;
 
 /// The lookup keys of the state that applying one send command reads.

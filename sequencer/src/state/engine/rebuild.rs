@@ -45,7 +45,7 @@ pub struct WindowPart {
 }
 
 impl Rebuild {
-    /// Starts a rebuild with no rows.
+    /// Starts rebuilding a shard's state, with no rows added yet.
     pub fn new(shard: ShardId) -> Rebuild {
         Rebuild {
             state: ShardState::new(shard),
@@ -79,8 +79,8 @@ impl Rebuild {
         Ok(())
     }
 
-    /// Returns the rebuilt state. The caller must already have added the changed rows of every segment, from the oldest
-    /// up to the one at which the state is being rebuilt.
+    /// Returns the rebuilt state. Each segment holds the state rows that changed in it. The caller must already have
+    /// added those rows for every segment, from the oldest up to the one whose state is being rebuilt.
     pub fn finish(mut self) -> Result<ShardState> {
         let (row, figures) = self.install_resident_rows()?;
         let mut state = self.state;
@@ -215,7 +215,8 @@ impl Rebuild {
         }
     }
 
-    /// Assembles an outbox from its pages. `None` if a page is missing or is not full.
+    /// Assembles the outbox of cross-shard messages for shard `to` from its stored pages. Returns `None` if a page is
+    /// missing or is not full.
     fn assemble_outbox(&mut self, to: ShardId, head: OutboxHead) -> Option<OutboxRow> {
         let mut outbox = OutboxRow { first: head.first, ..OutboxRow::default() };
         head.first.checked_add(head.count)?;

@@ -3,9 +3,9 @@
 //!
 //! Invariants:
 //!
-//! - A former member sees the name that the group had when they left. For members who left before the first rename,
-//!   this is the original name, which is stored once for all of them. Members who left before format level 3 see the
-//!   original name too. For anyone who leaves later, the name is stored in their member row.
+//! - A former member sees the name that the group had when they left. The group's original name is stored once, and is
+//!   shown to members who left before the first rename or before format level 3. For anyone who leaves later, the name
+//!   is stored in their member row.
 //! - Inviters who have left the group are listed in the group's own row. Their member rows cannot be checked, because
 //!   applying a command reads only the member rows that the command names.
 

@@ -82,7 +82,8 @@ impl ShardState {
         // An empty group cannot be joined, because it would have no owner.
         self.authorise_change(change, settings.filter(|_| member_count > 0))?;
         let (added, removed) = self.effective_changes(change)?;
-        // Removals are allowed even in a group that exceeds a lowered limit.
+        // Check the size limit only if members are added, so that members can still be removed from a group that is too
+        // large because the limit was lowered.
         if !added.is_empty() && member_count + added.len() - removed.len() > members_max(change, settings) {
             return Err(Refusal::LimitReached);
         }

@@ -4,8 +4,8 @@
 //! node scans instead, a bounded number of rows at a time, and puts the successor (the "heir") in the command. The scan
 //! cannot distinguish bots from people, so a service that can distinguish them names the successor itself.
 //!
-//! Invariant: apply makes a user the owner only if they are a member after the change. If the successor leaves between
-//! the scan and apply, the search is repeated.
+//! Invariant: the state machine makes a user the owner only if they are a member after the change. If the successor
+//! leaves after the scan but before the command is applied, the search is repeated.
 
 use std::collections::BTreeSet;
 
@@ -31,8 +31,8 @@ pub struct HeirSearch<'a> {
 type SuccessorRank = (bool, SeqId, UserId);
 
 impl<'a> HeirSearch<'a> {
-    /// Starts a search if the change needs one, that is, if its actor owns the group, is leaving, and has not named a
-    /// successor.
+    /// Starts a search for the group's next owner if the change requires one. That is the case if the user who makes
+    /// the change owns the group, is leaving, and has not named a successor.
     pub fn begin(state: &StateView<'_>, change: &'a GroupChange) -> Option<HeirSearch<'a>> {
         let owner = state.conversation(change.group)?.group.as_ref()?.owner;
         let leaves = change.heir == UserId(0) && change.actor == owner && change.remove.contains(&owner);

@@ -50,7 +50,7 @@ impl ShardState {
 }
 
 impl MemberRow {
-    /// The member's delivered and read positions, as the event sent to subscribers.
+    /// Builds the event that tells subscribers the member's delivered and read positions.
     pub(in crate::state) fn cursor(&self, conversation: ConversationId, user: UserId) -> CursorMoved {
         let MemberRow { delivered, read, read_ordinal, .. } = *self;
         CursorMoved { conversation, user, delivered, read, read_ordinal, kept: None }

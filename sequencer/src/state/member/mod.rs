@@ -1,5 +1,5 @@
-//! One member's own state in a conversation: cursors, per-conversation settings and drafts. Changing it appends no
-//! record.
+//! One member's own state in a conversation: read and delivered positions (cursors), personal settings and drafts.
+//! Changing this state appends no record to the conversation.
 
 mod cursor;
 mod draft;

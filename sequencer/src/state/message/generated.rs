@@ -69,8 +69,8 @@ pub(crate) fn head_fields_of(command: &Command) -> Option<RecordHeaderFields> {
     }
 }
 
-/// The result for a command whose id was accepted before. It is a duplicate if the hash of the earlier request
-/// (`before`) equals the hash of this request (`asked`), and otherwise a conflict.
+/// Returns the result for a command whose id was already accepted. The command is a duplicate if the hash of the
+/// earlier request (`before`) equals the hash of this request (`asked`). Otherwise it is an idempotency conflict.
 pub(crate) fn duplicate_or_conflict(stored: Stored, before: BodyHash, asked: BodyHash) -> Result<Outcome, Refusal> {
     if before == asked {
         Ok(Outcome::Sent(Stored { duplicate: true, ..stored }))

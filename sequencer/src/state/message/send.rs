@@ -48,9 +48,9 @@ impl ShardState {
                 Err(Refusal::IdempotencyConflict)
             };
         }
-        // Check the record kind only after deduplication. A message that was refused before it reached the log arrives
-        // here with a kind that is not a regular message kind. It may nevertheless be a retry of a message that is
-        // already stored.
+        // Check the record kind only after deduplication. A message that was refused before it reached the log is
+        // marked with a kind that is not a regular message kind. Such a message may still be a retry of one that is
+        // already stored, and deduplication must detect that first.
         if !send.kind().is_countable() {
             return Err(Refusal::Malformed);
         }

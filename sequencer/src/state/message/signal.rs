@@ -3,7 +3,8 @@
 //!
 //! Invariants: only the state machine writes to a system log, through [`ShardState::notify`]. The log is created with
 //! its first record. Each record's body repeats the record's sender and id. This is needed because a record may be
-//! created by a cross-shard message (an effect), whose command contains neither.
+//! created by a cross-shard message (an effect), and the command that delivers such a message contains neither the
+//! sender nor the id.
 
 use bytes::Bytes;
 use logstore::id::{ClientMsgId, ConversationId, Ordinal, SeqId, UserId};
@@ -137,8 +138,8 @@ impl ShardState {
     fn append_signal(&mut self, user: UserId, signal: &SignalBody, out: &mut Applied) -> Stored {
         let log = ConversationId::system(user);
         if self.conversation(log).is_none() {
-            // Create the user's system log (their notifications). It is stored like a 1:1 conversation that is known to
-            // exist and in which no user may send.
+            // Create the user's system log, which holds their notifications. It is stored like a 1:1 conversation that
+            // is already known to exist, and in which no user may send messages.
             let direct = Some(DirectRow { heard: 3, exists: 3, ..DirectRow::default() });
             self.conversations.insert(log, ConversationRow { direct, ..empty_direct_conversation_row(out) });
             self.figures.conversations += 1;

@@ -190,7 +190,7 @@ impl StateCache {
         Ok(())
     }
 
-    /// The value of a key.
+    /// Looks up the value stored under `key`.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
         Ok(self.get_all([key])?.pop().flatten())
     }
@@ -421,7 +421,7 @@ impl StoreLocation {
 /// The reason why a redb operation failed.
 enum RedbFailure {
     Redb(redb::Error),
-    /// A value's own checksum does not match.
+    /// The checksum stored with a value does not match the value.
     Value,
     Damaged(String),
     /// An error raised by Skein's own code rather than by the redb database.

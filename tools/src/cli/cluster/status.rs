@@ -120,7 +120,8 @@ impl NodeRow {
     }
 }
 
-/// Describes a node by the reason why it sent no report, which is empty if it sent one, and by its state.
+/// Describes whether a node is reachable, given its `state` and the reason `why` it sent no status report. `why` is
+/// empty if the node sent a report.
 fn describe_reachability(why: &str, state: Option<&str>) -> String {
     match (why, state) {
         ("", _) => "answers".into(),

@@ -322,7 +322,7 @@ impl Names {
         ids
     }
 
-    /// Gets the uncached names of these users from `name_of` instead of the server.
+    /// Looks up the names of those users that are not cached yet, by calling `name_of` instead of asking the server.
     pub fn load_missing<E>(
         &mut self,
         ids: impl IntoIterator<Item = UserId>,

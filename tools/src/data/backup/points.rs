@@ -5,11 +5,11 @@
 //!   |=======================================================|   |==========================|
 //! ```
 //!
-//! Invariant: any time within a range of restore points can be restored exactly. That means each shard's log is
-//! restored up to its last entry at or before that time. A range starts at the timestamp of a backup's newest entry,
-//! because earlier times may not be available on every shard. The range's end depends on the timestamp that the slowest
-//! shard has reached in the range's last backup. It ends one millisecond before that, because later entries of that
-//! same millisecond may be missing.
+//! Invariant: any time within a range of restore points (`|===|` above) can be restored exactly. That means each
+//! shard's log is restored up to its last entry at or before that time. A range starts at the timestamp of a backup's
+//! newest entry, because earlier times may not be available on every shard. A range ends one millisecond before the
+//! timestamp that the slowest shard has reached in the range's last backup. That final millisecond is excluded because
+//! some of its entries may be missing.
 
 use logstore::id::TimeMs;
 

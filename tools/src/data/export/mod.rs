@@ -92,7 +92,7 @@ struct ExportSummary {
     cut: Vec<ShardSnapshotPosition>,
 }
 
-/// The last entry of a shard that the export includes.
+/// The position of the last log entry that the export includes from one shard.
 #[derive(Serialize)]
 struct ShardSnapshotPosition {
     shard: u16,

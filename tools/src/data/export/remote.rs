@@ -16,7 +16,7 @@ use logstore::io::{DataFile, Disk};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-/// Minimum bytes per read request: several record blocks.
+/// Minimum number of bytes to ask for in one read request. It is large enough for several record blocks.
 const READ_REQUEST_BYTES_MIN: usize = 128 << 10;
 
 /// Bytes of log entries to ask for in one request.

@@ -47,7 +47,7 @@ pub struct Conversation {
 pub struct Keep {
     /// The seq_id of the first record that was not trimmed, or 0 if nothing was trimmed.
     pub before: u64,
-    /// How many of the trimmed (removed) records were messages that count as unread.
+    /// How many of the trimmed (removed) records were messages of a kind that can count as unread.
     pub ordinal: u64,
     /// The timestamp of the newest record that was trimmed (removed from the start of the conversation).
     pub time_ms: u64,

@@ -62,7 +62,7 @@ pub struct Header {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct End {
-    /// Lines before this one.
+    /// The number of lines that precede this one.
     pub lines: u64,
     /// Number of accounts.
     pub accounts: u64,

@@ -55,7 +55,7 @@ pub struct Member {
     pub opened: bool,
 }
 
-/// A member's per-user conversation settings.
+/// One member's personal settings for a conversation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Personal {

@@ -186,7 +186,7 @@ impl SegmentContents {
     }
 }
 
-/// Returns the ratio rounded to three decimals, or 0 if `raw_bytes` is 0.
+/// Returns `file_bytes / raw_bytes` rounded to three decimals, or 0 if `raw_bytes` is 0.
 pub fn ratio(file_bytes: u64, raw_bytes: u64) -> f64 {
     if raw_bytes == 0 { 0.0 } else { (file_bytes as f64 / raw_bytes as f64 * 1000.0).round() / 1000.0 }
 }

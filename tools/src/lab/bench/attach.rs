@@ -87,8 +87,8 @@ struct Report {
     /// Cost for users who each have one conversation to attach (catch up and subscribe) without a saved sync position.
     /// Many users attach concurrently.
     crowd: AttachCost,
-    /// Like `crowd`, but each user's session cursor is already up to date. No new data is sent, but the cost still
-    /// includes HTTP/2 and authentication.
+    /// The same measurement as `crowd`, but with each user's session cursor already up to date. No new data is sent,
+    /// but the cost still includes HTTP/2 and authentication.
     crowd_again: AttachCost,
     /// Attaches (subscriptions of a connection to live delivery) per second of CPU time, counting the gateway and the
     /// core node together.

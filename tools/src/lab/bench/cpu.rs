@@ -21,7 +21,7 @@ impl Cpu {
         Cpu(seconds)
     }
 
-    /// Reads the CPU time of several processes, summed by thread name.
+    /// Reads the CPU time of several processes, and sums it for each thread name.
     pub fn of_all(pids: &[u32]) -> Cpu {
         let mut all = BTreeMap::new();
         for (name, seconds) in pids.iter().flat_map(|pid| Cpu::of(*pid).0) {

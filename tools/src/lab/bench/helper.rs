@@ -73,7 +73,7 @@ pub fn listen<P: DeserializeOwned, O: DeserializeOwned + Send + 'static>() -> an
     Ok((plan, lines(BufReader::new(std::io::stdin()))))
 }
 
-/// In the helper: sends a message to the parent.
+/// Sends a message from the helper process to its parent process.
 pub fn reply(replies: &impl Serialize) -> anyhow::Result<()> {
     println!("{}", serde_json::to_string(replies)?);
     Ok(())

@@ -28,8 +28,8 @@ use crate::lab::load::poll::monotonic_ns;
 const TARGET_MESSAGE_P99_RATIO: f64 = 1.3;
 /// Number of connections that carry logins.
 const LOGIN_CONNECTIONS: usize = 8;
-/// Shortens the password hashing queue of a server that the benchmark starts. The queue is always full whatever its
-/// length, and a short one drains soon after the logins stop.
+/// A setting that shortens the password hashing queue of a server that the benchmark starts. During the benchmark the
+/// queue is full whatever its length, and a short queue empties soon after the logins stop.
 const SHORT_PASSWORD_QUEUE_SETTING: &str = "limits.password_queue=8";
 /// How often to check whether the next login is due to be sent.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);

@@ -94,7 +94,7 @@ struct Report {
     /// Records redelivered after a reconnect. This is allowed, because a client's sync cursor may lag behind what it
     /// has received.
     repeated: u64,
-    /// Latency of the users on the surviving gateway, across all reconnect storms.
+    /// The latency seen by the users whose gateway stayed up, measured across all reconnect storms.
     stayed: SideLoadReport,
     /// Latency of the users on the surviving gateway, for each reconnect storm.
     stayed_by_storm: Vec<SideLoadReport>,

@@ -109,8 +109,8 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
         conversations: CONVERSATIONS,
         texts: None,
     });
-    // Measure latency first: a disk stalls for a while after gigabytes of writes, and a stalling baseline makes the
-    // cluster look better.
+    // Measure latency before throughput. A disk stalls for a while after gigabytes of writes, which would slow the
+    // baseline and so make the cluster look better than it is.
     let node = LocalNode::start(None, None, None)?;
     let single_alone = send::on_node(&single, globals, &node)?;
     let cluster = LocalCluster::start(args.nodes, Config::dev().shards, &[])?;

@@ -26,7 +26,8 @@ use crate::lab::load::wire::Id;
 
 /// Target: the catch-up sends at most this many records per conversation. A device reads older records on demand.
 const TARGET_RECORDS_PER_CONVERSATION: f64 = 200.0;
-/// Target: the p99 latency of other users during the catch-up is at most this multiple of their p99 without it.
+/// Target: during the catch-up, the p99 latency of other users is at most this multiple of their p99 latency when no
+/// catch-up is running.
 const TARGET_SIDE_LOAD_P99_RATIO: f64 = 2.0;
 const MESSAGES_PER_S: f64 = 20_000.0;
 

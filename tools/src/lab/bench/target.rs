@@ -78,7 +78,7 @@ impl Target {
         Ok(Target { _own: Some(OwnedProcesses::Node(node)), ..target })
     }
 
-    /// Targets a local node, without taking ownership of it.
+    /// Makes a local node the target of the benchmark, without taking ownership of the node.
     pub fn of(globals: &Globals, node: &LocalNode) -> Target {
         Target {
             globals: globals.with_local(node.listen),

@@ -1,4 +1,4 @@
-//! Runs a node as a child process, for the demo, benchmarks and tests that kill it.
+//! Runs a node as a child process. Used by the demo, by benchmarks, and by tests that need to kill a node.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};

@@ -81,7 +81,8 @@ impl MemberView {
         self.known > self.first_message_from_others(chat, self.next, self.known)
     }
 
-    /// Classifies message `index` and advances the position.
+    /// Classifies the received message number `index` of the chat, and advances the member's position in the
+    /// conversation.
     pub fn observe(&mut self, chat: &Chat, index: u32, came: Source) -> RecordClass {
         let own = chat.sender(self.conversation, index) == self.user;
         if came == Source::Pushed {

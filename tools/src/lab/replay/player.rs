@@ -69,7 +69,7 @@ impl ServerLimits {
 pub struct SharedState<'a> {
     /// The parsed chat file.
     pub chat: &'a Chat,
-    /// The group of each conversation.
+    /// The server-side group that represents each conversation of the chat file.
     pub groups: &'a [Group],
     /// The id of each message, chosen at its first attempt.
     pub ids: &'a mut [Option<Id>],

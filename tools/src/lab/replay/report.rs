@@ -26,7 +26,7 @@ pub struct Counters {
     pub delivered: u64,
     /// Deliveries that were read from history after an interruption, instead of being pushed live.
     pub filled: u64,
-    /// Temporary refusals, each of which was retried.
+    /// The number of requests that the server refused with a temporary error. Each was retried.
     pub refusals: u64,
     /// Connections lost during the replay.
     pub connections_lost: u64,
@@ -117,7 +117,7 @@ pub struct Report {
     pub deliveries: u64,
     /// Messages that were read back and matched.
     pub verified: u64,
-    /// Mismatches in live delivery or in the read-back.
+    /// The number of mismatches with the chat file, found either in live delivery or when the history was read back.
     pub mismatches: u64,
     /// Time from the first message to the last ack and delivery.
     pub seconds: f64,

@@ -34,7 +34,7 @@ pub enum Action {
 pub enum MembershipAction {
     /// The group's owner adds this user to the group.
     Add(UserId),
-    /// The owner removes this user.
+    /// The group's owner removes this user from the group.
     Remove(UserId),
     /// The user who performs the action leaves the group.
     Leave,

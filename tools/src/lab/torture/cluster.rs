@@ -255,7 +255,7 @@ impl Cluster {
         }
     }
 
-    /// Sets the binary for a node's or gateway's next start. `None` selects the current executable.
+    /// Sets the binary that a node or gateway runs the next time it starts. `None` selects the current executable.
     pub fn set_binary(&mut self, replica: Replica, binary: Option<PathBuf>) -> anyhow::Result<()> {
         if usize::from(replica.0) > self.nodes.len() {
             self.gateway(replica)?.binary = binary;

@@ -266,7 +266,8 @@ impl<'a> ConversationHistory<'a> {
         (1..=head).map(SeqId).filter(move |&seq| self.may_see(user, seq))
     }
 
-    /// Returns each message's seq_id, from its ack or else from any observation.
+    /// Returns each message's seq_id. It is taken from the message's ack or, if there was none, from any other
+    /// observation of the message.
     pub fn positions(&self) -> HashMap<ClientMsgId, SeqId> {
         let told = self.log.values().map(|seen| (seen.id, seen.seq));
         told.chain(self.acks.iter().map(|seen| (seen.id, seen.seq))).collect()

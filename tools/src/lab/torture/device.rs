@@ -347,7 +347,7 @@ impl Device {
             if let Ok(page) = connection.history(query).await {
                 recorder.note(user, conversation, ClientMsgId(0), page.head, Op::Read { since_ns, replica });
                 if page.head != SeqId(0) {
-                    // If the read receipt is lost, the record just stays unread.
+                    // Ignore errors: if the read receipt is lost, the record just stays unread.
                     let _ = connection.read(&[(conversation, page.head)]).await;
                 }
             }

@@ -39,7 +39,7 @@ pub enum FaultKind {
     CorruptJournal,
     /// Replaces a node: runs `skein cluster replace`, and then lets a new node join the cluster.
     Replace,
-    /// Adds a new node, then runs `skein cluster remove`.
+    /// Adds a new node, and then removes a node with `skein cluster remove`.
     Remove,
     /// Runs `skein cluster drain`, and then `skein cluster cancel`.
     Drain,
@@ -104,7 +104,7 @@ impl FaultKind {
         matches!(self, FaultKind::KillGateway | FaultKind::PauseGateway)
     }
 
-    /// Whether the fault can be active at the same time as faults of other processes.
+    /// Whether this fault may be active while faults are also injected into other processes.
     pub fn can_overlap(self) -> bool {
         self.hits_gateway()
             || self.is_procedure()

@@ -19,7 +19,8 @@ use super::inject::{Injector, with_cluster};
 use super::node::Node;
 use super::plan::between;
 
-/// The test stores no media files, but the cluster cannot verify this for a node that is down, so the flag is needed.
+/// This flag is needed even though the test stores no media files, because the cluster cannot verify that a node that
+/// is down has none.
 const WITHOUT_MEDIA: &[&str] = &["--give-up-media"];
 /// Maximum delay between the start of a node's join or removal and killing that node. A join or removal takes a few
 /// seconds.

@@ -160,7 +160,8 @@ impl Node {
         Ok(())
     }
 
-    /// Ends the `sync-lies` fault with a simulated power loss. Fails if no fsync was actually faked.
+    /// Ends the `sync-lies` fault (in which fsync reports success without syncing) with a simulated power loss. Fails
+    /// if no fsync was actually faked.
     pub fn end_faked_syncs(&mut self) -> anyhow::Result<()> {
         self.cut_power()?;
         let mut strace = self.strace.take().context("cannot end the sync-lies fault: it is not active on this node")?;
@@ -288,7 +289,7 @@ impl Node {
         self.spawn()
     }
 
-    /// Like `restart`, with another port for the other nodes.
+    /// Like `restart`, but the node listens for its peers on a new port.
     pub fn restart_on_new_port(&mut self) -> anyhow::Result<()> {
         self.of.set_peer_address(self.location.unused_address_after(self.of.peers)?);
         self.restart()

@@ -40,7 +40,7 @@ const FAKED_FSYNC_DURATION_MIN: Duration = Duration::from_secs(1);
 /// Maximum time for which fsyncs are faked; long enough for journal files to be created, copied to segments and reused.
 const FAKED_FSYNC_DURATION_MAX: Duration = Duration::from_secs(5);
 
-/// Minimum time for which a disk is slow or full. A node needs five seconds to judge its disk slow.
+/// Minimum duration of a slow-disk or full-disk fault. A node needs five seconds to detect that its disk is slow.
 const SICK_DISK_DURATION_MIN: Duration = Duration::from_secs(6);
 /// Maximum planned time for which a disk is slow or full.
 const SICK_DISK_DURATION_MAX: Duration = Duration::from_secs(8);
@@ -113,7 +113,7 @@ pub enum NoPlan {
     TooShort {
         /// How long the test's clients generate load.
         duration: Duration,
-        /// The shortest run that has room for any of the requested faults.
+        /// The shortest test duration into which at least one of the requested faults fits.
         needed: Duration,
     },
     /// `--pause-min` exceeds `--pause-max`, or `--pause-max` exceeds [`FAULT_DURATION_MAX`].

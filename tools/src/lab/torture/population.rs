@@ -22,8 +22,8 @@ use crate::lab::load::accounts::prepare;
 
 /// Range of a group's initial member count.
 const GROUP_MEMBERS: std::ops::RangeInclusive<usize> = 3..=6;
-/// Maximum number of groups to create while trying to get one on every shard. The chance that one of four shards gets
-/// no group is 1 in 10^12.
+/// Maximum number of groups to create while trying to get at least one group on every shard. With this many groups and
+/// four shards, the chance that a shard gets none is 1 in 10^12.
 const SHARD_COVERAGE_GROUPS_MAX: usize = 100;
 
 /// A user.

@@ -66,8 +66,8 @@ impl ReplicaReader<'_> {
             let query = HistoryQuery { conversation, from, to: SeqId(0), limit: RECORDS_PER_PAGE, newest_first: false };
             let page = match self.connection.history(query).await {
                 Ok(page) => page,
-                // The read is refused for a user who was never a member. The checker verifies against the log that they
-                // never were.
+                // The server refuses the read if the user was never a member. The checker later verifies against the
+                // log that this was really the case.
                 Err(Error::Refused(refusal)) if refusal.number < 400 => return Ok(last),
                 Err(error) => return Err(error.into()),
             };

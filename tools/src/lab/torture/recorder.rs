@@ -107,7 +107,7 @@ impl Recorder {
         self.disturbances.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Runs a fault, and records that any message may be sent twice while it lasts.
+    /// Injects a fault by awaiting `fault`, and records that any message may be sent twice while the fault lasts.
     pub async fn disrupting<T>(&self, fault: impl Future<Output = T>) -> T {
         self.ongoing_disruptions.fetch_add(1, Ordering::SeqCst);
         let outcome = fault.await;

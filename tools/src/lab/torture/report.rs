@@ -29,7 +29,7 @@ pub struct Summary {
     pub faults: BTreeMap<&'static str, u64>,
     /// Number of faults that hit a node while it was the leader of a shard.
     pub led: u64,
-    /// Faults that hit a leader, by kind.
+    /// The number of faults that were injected into a Raft leader, by kind of fault.
     pub led_by_fault: BTreeMap<&'static str, u64>,
     /// Messages and membership changes sent.
     pub sends: u64,

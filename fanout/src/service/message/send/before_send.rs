@@ -52,7 +52,7 @@ impl Sender {
         (!questions.is_empty()).then(|| Box::new(MessagesAwaitingHook { asked: before.ask(questions), positions }))
     }
 
-    /// Runs the hook on the new content of an edited message.
+    /// Runs the pre-send hook on the new content of an edited message.
     pub(in crate::service) async fn check_edit(
         &self,
         sender: UserId,

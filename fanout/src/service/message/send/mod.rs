@@ -218,7 +218,7 @@ impl Sender {
         self.propose(SendRequest { sender, origin, messages, over, judged: None, hashes, done });
     }
 
-    /// Makes one proposal per shard.
+    /// Groups the request's messages by shard, and submits one proposal to each of those shards.
     fn propose(&self, request: SendRequest) {
         let SendRequest { sender, origin, messages, hashes, done, .. } = request;
         let mut parts = self.split_by_shard((sender, origin), messages, &hashes);

@@ -36,7 +36,7 @@ pub struct Welcome {
     pub connection: ConnectionId,
     /// The cluster's history id, which changes when the cluster is restored from a backup.
     pub history: Bytes,
-    /// Number of slots (shards). A `caught_up` push arrives for each slot.
+    /// Number of shards, which the client protocol calls slots. The server sends one `caught_up` push for each.
     pub slots: u32,
     /// Maximum number of messages in one send.
     pub batch_messages_max: usize,

@@ -38,7 +38,7 @@ pub enum Push {
     CaughtUp {
         /// The position in this shard's log that the client's sync cursor has reached.
         step: Step,
-        /// Whether every slot (shard) has now caught up.
+        /// Whether the client has now caught up on every shard (called a slot in the client protocol).
         all: bool,
     },
     /// The session cursor no longer matches the server's data, as after a restore from backup. Keep only the listed

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::ListedGateway;
 
-/// Maximum number of servers whose lists are remembered.
+/// Maximum number of servers whose gateway lists are remembered.
 const SERVERS_MAX: usize = 64;
 const FILE_BYTES_MAX: u64 = 8 << 20;
 

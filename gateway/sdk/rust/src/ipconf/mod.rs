@@ -108,8 +108,8 @@ fn parse_urls(server: &str) -> Result<Vec<Url>, Error> {
     Ok(urls)
 }
 
-/// The URL at which a listed gateway serves the gateway list. It keeps the query string of `configured`. Returns `None`
-/// if it would be less secure than `configured`.
+/// Returns the URL at which `gateway` serves its own copy of the gateway list, with the query string of the
+/// `configured` URL. Returns `None` if the result would be less secure than `configured`.
 fn ipconf_url_of(gateway: &ListedGateway, configured: &Url) -> Option<Url> {
     let base = gateway.websocket.strip_prefix("ws")?.strip_suffix("/v1/ws")?;
     let mut url = Url::parse(&format!("http{base}/v1/ipconf")).ok()?;

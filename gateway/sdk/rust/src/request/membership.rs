@@ -33,7 +33,7 @@ pub enum NodeMedia {
     GiveUp,
 }
 
-/// A node's state, and the progress of its latest change.
+/// A node's membership state, and the progress of the latest change to it, such as a drain or a removal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NodeChange {
@@ -75,7 +75,8 @@ impl From<proto::NodeChange> for NodeChange {
 }
 
 impl NodeMedia {
-    /// The request fields `media_heir` and `give_up_media`.
+    /// Returns the values for the request fields `media_heir` (the node that takes over the media files) and
+    /// `give_up_media`.
     fn fields(self) -> (u64, bool) {
         match self {
             NodeMedia::RequireNone => (0, false),

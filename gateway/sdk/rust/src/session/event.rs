@@ -28,7 +28,8 @@ pub enum Event {
     /// The server's log was rolled back. The client must discard every conversation that `keep` does not list. In the
     /// listed ones, it must discard the records above the given seq_id.
     Reset {
-        /// The id of the server's new data history. Session cursor positions refer to it from now on.
+        /// The server's new history id, which identifies a timeline of its data. From now on, the session cursor's
+        /// positions refer to that timeline.
         history: Bytes,
         /// The conversations that the client should keep, each with the last seq_id that is still valid on the server.
         keep: Vec<(ConversationId, SeqId)>,
@@ -37,7 +38,8 @@ pub enum Event {
     Online {
         /// The signed-in user.
         user: User,
-        /// The id of the server's data history, which session cursor positions refer to. A restore changes it.
+        /// The server's history id, which identifies the timeline of data that the session cursor's positions refer to.
+        /// Restoring a backup changes it.
         history: Bytes,
     },
     /// The connection closed. The session reconnects automatically.

@@ -76,7 +76,7 @@ pub struct SessionOptions {
     pub device: String,
     /// Whether to receive records. If `false`, the session only sends.
     pub attach: bool,
-    /// Which records from before the session to deliver.
+    /// Which of the records that were sent before this session started are delivered to the application.
     pub backlog: Backlog,
     /// The position to resume receiving from.
     pub progress: Progress,

@@ -1,7 +1,8 @@
 //! Handlers that manage service keys, and that verify a key for a gateway.
 //!
-//! Invariant: the token for which a key is exchanged never leaves the gateway, and serves one request. Every request
-//! therefore checks the key again, and a key with only the `act-as` scope cannot obtain a user's token.
+//! Invariant: a service key is exchanged for a token that never leaves the gateway and is used for only one request.
+//! Every request therefore checks the key again, and the holder of a key with only the `act-as` scope cannot obtain a
+//! user's token.
 
 use bytes::{Bytes, BytesMut};
 use fanout::{Code, RequestError};

@@ -46,7 +46,7 @@ const SUSPECTED_GUESSER_CONCURRENCY_MAX: usize = 2;
 /// passwords. `FAILED_LOGINS_PER_IP_MAX` is the same limit across all accounts.
 const FAILED_LOGINS_PER_IP_AND_ACCOUNT_MAX: u64 = 2;
 const FAILED_LOGINS_PER_IP_MAX: u64 = 10;
-/// While an account is over its limit of failed logins, each further failure counts as this many.
+/// While an account is over its limit of failed logins, each further failed login is counted as this many failures.
 const FAILURE_COST_UNDER_ATTACK: u64 = 5;
 /// Only this many characters of an account name are compared and logged.
 const NAME_CHARS_MAX: usize = 128;
@@ -201,7 +201,8 @@ impl PasswordAttempt {
         let _of_address = self.client.address.passwords.acquire_run_permit().await;
         let _of_suspects =
             if self.is_suspected_of_guessing(Instant::now()) { gate.suspects.acquire().await.ok() } else { None };
-        // Check again, because attempts that were ahead in the queue may have used up a limit in the meantime.
+        // Check the rate limits again, because password attempts that were ahead in the queue may have exhausted one in
+        // the meantime.
         self.check_limits(Instant::now())?;
         let _of_gateway = gate.all.acquire_run_permit().await;
         let answer = answer.await;

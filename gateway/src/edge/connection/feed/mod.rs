@@ -108,7 +108,7 @@ enum DeliveryStage {
 struct ShardFeedState {
     taken: LogIndex,
     /// The index of the newest log entry from which any record was written to the client. It never decreases, and is
-    /// never set from the client's cursor.
+    /// never taken from the sync cursor that the client supplies.
     reached: LogIndex,
     stage: DeliveryStage,
     round: u32,
@@ -132,8 +132,8 @@ pub struct Feed {
     /// Set once a send ended with an unknown outcome. From then on, records that this connection sent are delivered to
     /// it like any other records.
     gives_own: bool,
-    /// Whether a round of catch-up (fetching missed records) is still to be started. Set when a shard needs one but no
-    /// round can start yet.
+    /// Whether a round of catch-up (fetching missed records) is waiting to be started. It is set when the connection
+    /// must catch up on a shard, but no round can start yet.
     owes_round: bool,
     bounds: Bounds,
     lagging: bool,

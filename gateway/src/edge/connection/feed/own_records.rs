@@ -22,8 +22,8 @@ pub(super) struct UnacknowledgedOwnRecords {
     begun: u64,
     /// The sends still awaiting a response, in ascending order. Bounded by the limit on requests in flight.
     unanswered: VecDeque<SendNumber>,
-    /// This connection's own records whose sends are not answered yet, grouped by shard. The sync cursor may not pass
-    /// these records.
+    /// The records that this connection sent and for which it has not been sent a response yet, grouped by shard. The
+    /// connection's sync cursor may not advance past these records.
     shards: Vec<UnackedShardRecords>,
 }
 
@@ -84,9 +84,9 @@ impl UnacknowledgedOwnRecords {
         self.max_cursor_position(slot, taken)
     }
 
-    /// Called after a send response is written. Calls `owed` for each shard whose sync cursor must now be sent to the
-    /// client. The second argument is the log index that the cursor may not pass yet because of other unanswered sends,
-    /// or `None` if there is no such limit.
+    /// Called after the response to send request `number` is written. Calls the callback `owed` for each shard whose
+    /// sync cursor must now be sent to the client. The callback's second argument is the log index that the cursor may
+    /// not pass yet because of other unanswered sends, or `None` if there is no such limit.
     pub(super) fn answered(&mut self, number: SendNumber, mut owed: impl FnMut(usize, Option<LogIndex>)) {
         self.remove_unanswered_send(number);
         let oldest = self.unanswered.front().copied();

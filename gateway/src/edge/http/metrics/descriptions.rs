@@ -2,7 +2,7 @@
 
 use metrics::{Unit, describe_counter, describe_gauge, describe_histogram};
 
-/// Registers all descriptions with the installed recorder. This creates no series.
+/// Registers the descriptions of all metrics with the installed metrics recorder. This creates no time series.
 pub(super) fn register_descriptions() {
     describe_process_metrics();
     describe_connection_metrics();

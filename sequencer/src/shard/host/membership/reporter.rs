@@ -1,4 +1,5 @@
-//! A node's reports about itself: that it has caught up, that it is drained, and that it has a new address.
+//! Sends a node's reports about itself to the cluster: that it has caught up, that it is drained, or that it has a new
+//! address.
 
 use std::sync::Arc;
 use std::time::Duration;

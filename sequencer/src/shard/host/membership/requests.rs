@@ -50,7 +50,8 @@ impl Sequencer {
 }
 
 impl Membership {
-    /// Like [`Membership::admit`], for a handler that may outlive the node's shards.
+    /// Like [`Membership::admit`], but for a request handler that may still be running after the node's shards have
+    /// stopped.
     pub(crate) async fn admit_node_unless_stopped(
         membership: Weak<Self>,
         call: JoinCall,

@@ -17,8 +17,8 @@ use crate::{Error, Result};
 /// The delay before the first retry. It doubles up to `RETRY_DELAY_MAX`.
 const RETRY_DELAY_INITIAL: Duration = Duration::from_millis(5);
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(80);
-/// How long a read is retried even if no node has an intact copy of the whole file. A peer may still have the one block
-/// that the read needs.
+/// The minimum time for which a failed read is retried. It applies even if no node has an intact copy of the whole
+/// file, because a peer may still have the one block that the read needs.
 const WAIT_MIN: Duration = Duration::from_secs(1);
 /// Maximum time for which a read of a corrupt segment is retried.
 const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -33,7 +33,8 @@ pub(in crate::shard) struct ReadRetry {
 }
 
 impl ReadRetry {
-    /// Waits until the read that failed with `error` should be repeated. Returns the read's error if it should not be.
+    /// Waits until it is time to retry a read that failed with `error`. Returns the error instead if the read should
+    /// not be retried.
     pub(in crate::shard) async fn wait(&mut self, core: &ShardCore, error: Error) -> Result<()> {
         let repairs = core.repairs();
         let has_peers = repairs.peers.get().is_some_and(|peers| !peers.nodes().is_empty());

@@ -45,9 +45,9 @@ enum RemovalTombstone {
     Erased(UserId, LogIndex),
 }
 
-/// Builds the rules for which data a merge or rewrite drops. Its input is the segments numbered `first..=last`. The
+/// Builds the rules that say which data to drop when the segments numbered `first..=last` are merged or rewritten. The
 /// rules come from the removals recorded in the segments numbered up to `upto`. Rules that affect no conversation in
-/// the input are omitted. Reads files.
+/// `first..=last` are omitted. This function reads files.
 pub(crate) fn build_drop_rules(
     set: &SegmentSet,
     (first, last): (SegmentOrdinal, SegmentOrdinal),

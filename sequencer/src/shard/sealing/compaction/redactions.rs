@@ -1,9 +1,10 @@
 //! Reads the redaction notes in segments. These rows say which erased text compaction must remove. They are used to
 //! build a compaction's redaction rules, and to find the segments that must be rewritten.
 //!
-//! Invariant: each compaction plan names a `Seal` command, and applies the redactions recorded up to that command. The
-//! same rule holds for all other removed data. A redacted row is dropped only from segments that end before the
-//! redaction's log entry, because the segment with that entry holds the row's current version.
+//! Invariant: each compaction plan names a `Seal` command (a point at which log entries were moved to a segment). The
+//! compaction applies only the redactions, and other removals of data, that were recorded up to that command. A
+//! redacted row is dropped only from segments that end before the redaction's log entry, because the segment with that
+//! entry holds the row's current version.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

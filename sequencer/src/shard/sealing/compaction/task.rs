@@ -1,10 +1,10 @@
 //! Runs the segment merges that commands in the shard's log have requested, one at a time. After each merge, it updates
 //! the state store (the on-disk B-tree of state rows).
 //!
-//! Invariants: a shard updates its manifest (the list of its segments) one change at a time, so neither a new segment
-//! nor a merge is lost. Unfinished merges are found by comparing the manifest with the layout: the segments that should
-//! exist according to the log's commands. A failed merge changes nothing and is reported in the shard's status. A
-//! failed sync is fatal for the node, as in the journal.
+//! Invariants: a shard updates its manifest (the list of its segments) one change at a time, so that a new segment and
+//! a merge cannot overwrite each other's update. Unfinished merges are found by comparing the manifest with the layout,
+//! which lists the segments that should exist according to the log's commands. A failed merge changes nothing and is
+//! reported in the shard's status. A failed fsync is fatal for the node, as it is in the journal.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -20,8 +20,8 @@ use crate::shard::{CompactPlan, Shard};
 use crate::state::{Layout, MergedSpan, ShardState};
 use crate::{Clock, Command, Outcome, Result, runtime};
 
-/// Maximum time between checks for due merges. A check normally runs when a new segment is published. This fallback
-/// lets a new leader find its predecessor's pending work.
+/// Maximum time between checks for segment merges that are due. A check normally runs when a new segment is published.
+/// The periodic check also lets a new leader find merges that the previous leader left undone.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The policy for merging and rewriting a node's segments.

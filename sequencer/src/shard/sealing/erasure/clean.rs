@@ -27,8 +27,8 @@ const POLLS_BEFORE_SEALING_AGAIN: u32 = 15;
 /// The extensions of files that hold records: finished segments, and those being written or received.
 const RECORD_FILE_EXTENSIONS: [&str; 2] = [".segment", ".tmp"];
 
-/// Removes erased data from the files of the replicas in `unclean`. All `shards` of the node take part, because they
-/// share the journal.
+/// Removes erased data from the files of the replicas in `unclean`. This involves all of the node's shards (`shards`),
+/// because they share one journal.
 pub(super) async fn clean(shards: &ShardsSharingJournal<'_>, journal: &Journal, unclean: &[ReplicaWithErasedData]) {
     let installs: Vec<u64> =
         unclean.iter().map(|one| one.shard.core.sealing().erasure().segment_install_count()).collect();
@@ -155,8 +155,8 @@ async fn wipe_erased_entries_from_journal(
     flush_journals_to_segments_until(shards, || journal.oldest_trace() > newest).await
 }
 
-/// Moves all shards' journal entries into segment files (twice in a row, so that the entries can be purged), and
-/// repeats that periodically until the condition `holds` returns true.
+/// Moves the journal entries of all shards into segment files, and repeats that periodically until `holds` returns
+/// true. Each round flushes twice in a row, so that the entries can be purged from the journal.
 async fn flush_journals_to_segments_until(shards: &ShardsSharingJournal<'_>, holds: impl Fn() -> bool) -> Result<()> {
     loop {
         flush_journals_to_segments_twice(&shards.all()).await?;

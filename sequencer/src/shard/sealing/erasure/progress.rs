@@ -97,7 +97,8 @@ impl ErasureProgress {
 }
 
 impl Shard {
-    /// The replicas that have not confirmed an erasure, ascending by node, as of their last answers to this node.
+    /// Returns the replicas that have not confirmed an erasure, according to their last responses to this node. They
+    /// are sorted by node id.
     pub fn replicas_pending(&self, erasure: &Erasure) -> Vec<PendingReplica> {
         let Some(group) = &self.group else { return Vec::new() };
         self.core.sealing().erasure().pending_replicas(group.node(), &group.nodes_that_may_hold_data(), erasure.upto)

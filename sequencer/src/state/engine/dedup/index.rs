@@ -120,8 +120,8 @@ impl Index {
         self.lines
     }
 
-    /// Whether the index should shrink. This is true during a shrink pass, or if the index has one cache line per
-    /// stored id, which is four times what it needs. `held` is the number of stored ids.
+    /// Whether the index should shrink, given that it stores `held` message ids. It should if shrinking is already in
+    /// progress, or if the index has one cache line per stored id, which is four times what it needs.
     pub fn is_oversized(&self, held: usize) -> bool {
         self.shrink_next > 0 || self.lines > held + TABLE_COUNT / 8
     }

@@ -35,7 +35,8 @@ impl Dedup {
     pub fn compact(&mut self, published: u64) {
         self.release(published);
         if self.first_position_in_memory() == self.next {
-            // No ids are left in memory. Free the last chunk here, because `release` keeps a chunk that is not full.
+            // No message ids are left in memory. Free the last chunk here, because `release` does not free a chunk that
+            // is only partly filled.
             self.chunks.clear();
             self.first = self.next;
         }

@@ -56,8 +56,8 @@ struct Generation {
     /// The sequence number of this generation, which holds the message ids accepted between two `Seal` commands. It
     /// equals the number of the `Seal` command that ends the generation.
     number: u64,
-    /// The index of the log entry just before this generation. A generation holds the message ids between two `Seal`
-    /// commands.
+    /// The index of the log entry just before this generation starts. A generation is the set of message ids recorded
+    /// between two `Seal` commands (which move log entries to a segment file).
     after: LogIndex,
     /// The position, in the sequence of all accepted message ids, of the first id in this generation (the ids between
     /// two `Seal` commands).
@@ -137,7 +137,8 @@ impl Dedup {
     }
 
     /// Checks that a message id that was not found in memory may be accepted as new. The proposing node has already
-    /// searched the segment files for the id, up to and including journal flush (seal) number `checked_upto`.
+    /// searched some segment files for the id. `checked_upto` is the number of the last seal (flush of the journal to a
+    /// segment) that its search covered.
     pub fn admit(&self, id: ClientMsgId, now: TimeMs, checked_upto: u64) -> Result<(), Refusal> {
         if client_timestamp(id).0 > now.0.saturating_add(SKEW_MS) {
             return Err(Refusal::ClockSkew);

@@ -40,7 +40,7 @@ pub enum Row {
     Trimmed(SeqId),
     /// The value of `Key::Recalled`, which marks a message as recalled. The value is empty.
     Recalled,
-    /// The value of `Key::Erased`.
+    /// The row which records that a user's messages were erased. It is stored under `Key::Erased`.
     Erased(ErasedRow),
     /// The value of `Key::Place`. That key records that a user has a member row in a conversation, so the value needs
     /// no data.
@@ -59,7 +59,7 @@ pub enum Row {
     Reactors(ReactorsRow),
     /// The state row of an uploaded media file, stored under `Key::Media`.
     Media(MediaRow),
-    /// The value of `Key::Uploads`.
+    /// A user's upload quota row, which is stored under `Key::Uploads`.
     Uploads(UploadsRow),
     /// The value of `Key::Lifetimes`: the settings that determine when messages expire.
     Lifetimes(Vec<Lifetime>),

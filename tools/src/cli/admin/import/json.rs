@@ -1,6 +1,6 @@
-//! Reads accounts from JSON: objects that follow one another, or an array of them.
+//! Reads accounts from JSON, given either as a sequence of objects or as an array of objects.
 //!
-//! Invariant: messages about an account cite the line on which its JSON object begins.
+//! Invariant: an error or warning about an account cites the line on which its JSON object begins.
 
 use anyhow::{anyhow, ensure};
 use gateway::wire::proto::ImportUser;

@@ -64,7 +64,7 @@ struct Header {
 }
 
 impl Header {
-    /// Finds the header row: the first row in which a cell is the title of the account name column.
+    /// Finds the header row, which is the first row that contains the heading of the account name column.
     fn find_header_row(text: &str) -> Option<Header> {
         text.lines().take(HEADER_LINES_MAX).zip(1..).find_map(|(row, line)| {
             let split = |delimiter| {

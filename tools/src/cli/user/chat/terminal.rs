@@ -79,7 +79,8 @@ impl RawTerminal {
         std::thread::spawn(move || forward_terminal_events(&sender));
         let report_panic = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            // Leave the alternate screen first, or the message would vanish with it.
+            // Leave the terminal's alternate screen before the message is printed, or the message would vanish along
+            // with that screen.
             let _ = write(features.disable);
             report_panic(panic);
         }));

@@ -27,7 +27,7 @@ pub struct CrowdPlan {
     /// Whether to simulate a remote client. This limits the socket buffers, so that the kernel holds no more unread
     /// data than it would for a remote machine.
     pub far: bool,
-    /// Connect over WebSocket. The servers are then HTTP addresses.
+    /// Whether to connect over WebSocket. If set, the server addresses must be those of the HTTP ports.
     pub websocket: bool,
 }
 
@@ -67,7 +67,7 @@ pub struct ConnectParams {
 pub enum WorkerMessage {
     /// All the simulated clients that the worker process was told to connect are now connected and caught up.
     Here(Arrival),
-    /// The number of records that every group member simulated by this worker has received.
+    /// The number of records that even the slowest of this worker's simulated group members has received.
     Through(u64),
     /// The final report.
     Report(CrowdReport),

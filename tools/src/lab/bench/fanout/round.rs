@@ -16,8 +16,8 @@ use crate::lab::bench::target::Target;
 use crate::lab::bench::verdict::Verdict;
 use crate::lab::load::latency::{Latency, Percentiles};
 
-/// Timeout for all members to receive the messages of one load period. The checker reports whatever is missing after
-/// that.
+/// How long to wait for all members to receive the messages sent in one period of load. After this time, the delivery
+/// checker reports any message that is still missing.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(15);
 /// Polling interval while waiting for all members to receive the messages.
 const DELIVERY_POLL_INTERVAL: Duration = Duration::from_millis(5);

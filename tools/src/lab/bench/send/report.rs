@@ -134,7 +134,8 @@ pub struct Baselines {
     pub loopback_us: f64,
     /// Ack latency of a single send on an otherwise idle server.
     pub lone_send_us: f64,
-    /// The ack latency of a single send, divided by (loopback round trip + one page fsync). 1 means no overhead.
+    /// The ack latency of a single send, divided by the sum of a loopback round trip and an fsync of one page. A ratio
+    /// of 1 means that the server adds no overhead.
     pub lone_send_ratio: f64,
     /// The time that the journal takes to write and sync a block, divided by the time that a plain write-and-fsync loop
     /// takes. 1 means no overhead.

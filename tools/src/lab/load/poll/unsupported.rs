@@ -4,7 +4,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-/// A type without values, so its methods cannot be called.
+/// A stand-in for the poller on unsupported platforms. The type has no values, so its methods can never be called.
 pub enum Poller {}
 
 impl Poller {

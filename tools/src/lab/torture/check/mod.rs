@@ -28,7 +28,7 @@ use super::history::History;
 use super::tally::SendCounts;
 pub use liveness::{Liveness, Recovery};
 
-/// The result of checking a history.
+/// The result of checking the events that a torture test recorded (its history).
 #[derive(Debug, Default)]
 pub struct Report {
     /// Violated guarantees.

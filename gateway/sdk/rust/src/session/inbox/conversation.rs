@@ -14,8 +14,8 @@ use crate::{Event, Record};
 pub(super) struct ConversationState {
     /// The seq_id to deliver next. 0 means start at the first record that arrives.
     pub next: u64,
-    /// The conversation's running count of messages that count as unread, as of the record before seq_id `next`. 0 if
-    /// unknown.
+    /// The conversation's running count of messages of the kinds that can be unread, as of the record before seq_id
+    /// `next`. 0 if unknown.
     pub ordinal: u64,
     /// The seq_id of the newest record that is known to exist.
     pub head: u64,

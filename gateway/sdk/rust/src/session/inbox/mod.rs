@@ -283,8 +283,8 @@ impl Inbox {
     /// Handles the response to a history read for missing records.
     ///
     /// If the page covers only part of the requested range, another read fetches the rest. If it covers the whole
-    /// range, any records that it omits are ones that the user may not see. If its latest seq_id is lower than one that
-    /// the server reported earlier, the server is lagging, so the read is retried.
+    /// range, any records that it omits are ones that the user may not see. If the response reports a lower latest
+    /// seq_id than the server reported earlier, the server is lagging, so the read is retried.
     pub fn filled(
         &mut self,
         fill: Fill,
@@ -324,8 +324,8 @@ impl Inbox {
     /// the conversation.
     pub fn invisible(&mut self, fill: Fill, now_ms: u64, out: &mut Vec<Event>) {
         let nothing = HistoryPage { records: Vec::new(), head: fill.to, next_from: None };
-        // Ignoring the result is safe: `filled` fails only if the server is lagging, and it never concludes that from a
-        // complete page like this one.
+        // Ignoring the result is safe. `filled` fails only if it concludes that the server is lagging, and it never
+        // does so for a page that covers the whole requested range, as this one does.
         let _ = self.filled(fill, nothing, now_ms, out);
     }
 

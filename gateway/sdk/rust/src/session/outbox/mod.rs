@@ -191,8 +191,9 @@ impl<T> Outbox<T> {
         }
     }
 
-    /// Removes as many waiting messages from the queue as fit in one batch. It always takes at least one, even if
-    /// oversized. The server then refuses that message, which would otherwise block the queue.
+    /// Takes as many waiting messages from the queue as fit in one batch. It always takes at least one, even if that
+    /// message is too large. This lets the server refuse the oversized message, so that it does not block the queue
+    /// forever.
     fn dequeue_batch(&mut self, limits: BatchLimits) -> Vec<QueuedMessage<T>> {
         let mut bytes = SEND_FRAME_OVERHEAD_BYTES;
         let mut count = 0;

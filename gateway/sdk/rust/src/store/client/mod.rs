@@ -29,7 +29,8 @@ mod send;
 
 /// Maximum number of updates that the application has not consumed. Beyond this, the client stops receiving.
 const QUEUED_UPDATES_MAX: usize = 1024;
-/// Maximum number of attempts to read a history page, if edits or reactions keep arriving during the read.
+/// Maximum number of attempts to read a history page. The read is repeated if edits or reactions arrive while it is in
+/// progress.
 const HISTORY_READS_MAX: usize = 5;
 
 /// A device with a local store. Clones share the device, which stops when the last clone is dropped.

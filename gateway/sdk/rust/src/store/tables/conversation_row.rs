@@ -190,7 +190,8 @@ impl ConversationRow {
         self.highest != SeqId(0) && self.oldest > self.state.visible_from.max(SeqId(1))
     }
 
-    /// Whether all unread messages are stored, so that they can be counted without the server's counts.
+    /// Whether the local store holds all of the conversation's unread messages, so that it can count them itself
+    /// instead of using the server's counts.
     pub fn holds_all_unread(&self) -> bool {
         let first_unread = self.state.read.next().max(self.state.visible_from);
         first_unread > self.counted_to || (self.oldest <= first_unread && self.highest >= self.counted_to)

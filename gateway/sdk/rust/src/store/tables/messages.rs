@@ -48,9 +48,9 @@ impl Store {
         Ok(self.newest_missing(conversation)?.is_some())
     }
 
-    /// Deletes the expired messages and the quotes of them. Returns whether there were any.
+    /// Deletes the expired messages, and any quotes of them in other messages. Returns whether any message had expired.
     ///
-    /// [`Store::open`] calls this, and a [`Client`](crate::store::Client) does whenever a message expires.
+    /// [`Store::open`] calls this, and a [`Client`](crate::store::Client) calls it whenever a message expires.
     pub fn remove_expired(&self) -> Result<bool, StoreError> {
         self.write(|tables| {
             let sql = "DELETE FROM messages WHERE expires_at <= ?1 RETURNING conversation, seq_id";

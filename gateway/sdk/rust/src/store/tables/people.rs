@@ -8,7 +8,8 @@ use super::{Store, StoreError, Tables};
 use crate::request::{contact_from_wire, profile_from_wire};
 use crate::{Contact, Conversation, Profile};
 
-/// The age at which a profile is read again. The server does not announce changes to other users' profiles.
+/// The age at which a stored profile is fetched from the server again. The server does not announce changes to other
+/// users' profiles.
 const PROFILE_AGE_MS_MAX: u64 = 60 * 60 * 1000;
 
 impl Store {
@@ -82,7 +83,8 @@ impl Store {
 }
 
 impl Tables<'_> {
-    /// Notes that the store mentions a user, so that the client reads their profile. Does nothing for user 0.
+    /// Adds a placeholder profile for a user to whom the stored data refers, so that the client later fetches the real
+    /// profile. Does nothing for user 0.
     pub(super) fn insert_profile_placeholder(&self, user: UserId) -> Result<(), StoreError> {
         self.execute("INSERT OR IGNORE INTO profiles (user) SELECT ?1 WHERE ?1 != 0", (user.0.cast_signed(),))
     }

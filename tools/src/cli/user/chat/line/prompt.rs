@@ -1,4 +1,5 @@
-//! The editable input line of the line mode, below the scrolling messages.
+//! The editable input line that the chat client shows below the scrolling messages when it runs in line mode (not full
+//! screen).
 //!
 //! Invariant: the caller hides the prompt before printing anything, so that output never mixes with the typed text.
 

@@ -17,7 +17,8 @@ use super::overlay::{Overlay, TextPage};
 use super::request::Completion;
 use crate::cli::user::chat::editor::Editor;
 
-/// Maximum number of conversations in the list. Search also finds the messages of older ones.
+/// Maximum number of conversations in the conversation list. Search still finds messages in older conversations that
+/// are not listed.
 const LISTED_CONVERSATIONS_MAX: u32 = 500;
 
 /// Everything that the screen shows.
@@ -77,7 +78,7 @@ pub enum Mode {
     Compose,
     /// The mode in which the user chooses a message to act on.
     Select,
-    /// Writing a reply to the quoted message.
+    /// The user is writing a reply to the quoted message.
     Reply(Quote),
     /// Rewriting this message.
     Edit(Box<Record>),

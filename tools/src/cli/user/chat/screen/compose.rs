@@ -1,4 +1,4 @@
-//! What Enter does with the editor's text, and the actions on a selected message.
+//! Handles what the Enter key does with the editor's text, and the actions on a selected message.
 //!
 //! Invariant: text that cannot be submitted stays in the editor.
 

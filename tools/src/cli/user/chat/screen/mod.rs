@@ -42,7 +42,8 @@ mod style;
 mod tests;
 mod view;
 
-/// The delay between a change in the store and the next frame. A burst of changes shares one frame.
+/// The delay between a change in the store and the next redraw of the screen, so that a burst of changes causes only
+/// one redraw.
 const FRAME_DELAY: Duration = Duration::from_millis(30);
 /// Maximum number of the user's requests that may await a response from the server.
 const PENDING_REQUESTS_MAX: usize = 16;

@@ -28,7 +28,7 @@ pub struct Picker {
     pub selected: usize,
 }
 
-/// What a picker chooses from.
+/// The kind of item that the user selects in a picker (a pop-up list of choices).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum PickerKind {
     Conversations,
