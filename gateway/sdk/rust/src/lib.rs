@@ -74,7 +74,6 @@ mod clock;
 mod connection;
 mod convert;
 mod error;
-pub mod ipconf;
 mod request;
 mod session;
 #[cfg(feature = "sqlite")]
@@ -86,7 +85,7 @@ mod types;
 
 pub use backoff::Backoff;
 pub use clock::MessageClock;
-pub use connection::{Connection, Greeting, Options, Push, Pushes, Reply, Welcome};
+pub use connection::{Connection, Greeting, Options, Push, Pushes, Reply, Welcome, ipconf};
 pub use error::{Error, Refusal, TlsProblem};
 pub use request::{
     BegunErasure, Bot, BotKey, BotWebhook, CompactPlan, ConversationPage, Erasure, GatewayReport, Group, GroupInfo,

@@ -26,9 +26,10 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::{Error, Refusal, Tls, ipconf};
+use crate::{Error, Refusal, Tls};
 
 mod hello;
+pub mod ipconf;
 mod push;
 
 pub use hello::{Greeting, Welcome};
