@@ -706,7 +706,7 @@ operations! {
             refuses NotAllowed,
             handler admin::membership::progress;
         /// Makes every node verify its stored files, and repair the corrupt ones.
-        StartScrub = 975, "admin.start_scrub", StartScrub => StartedScrub, Admin, Repeats,
+        StartScrub = 948, "admin.start_scrub", StartScrub => StartedScrub, Admin, Repeats,
             handler admin::scrub::start;
         SetWebhook = 950, "webhook.set", SetWebhook => WebhookList, Admin, Repeats,
             refuses TooLong LimitReached,

@@ -218,7 +218,6 @@ pub const TABLE: &[Refusals] = &[
         ],
     ),
     ("admin.look_at_cluster", &[]),
-    ("admin.start_scrub", &[]),
     ("admin.transfer_leads", &[("boss", r#"{"to": 99}"#, Code::BadField)]),
     ("admin.upgrade_cluster", &[("boss", r#"{"without": [99]}"#, Code::BadField)]),
     ("admin.drain_node", &[("boss", r#"{"node": 1}"#, Code::NotAllowed)]),
@@ -226,6 +225,7 @@ pub const TABLE: &[Refusals] = &[
     ("admin.replace_node", &[("boss", r#"{"node": 1}"#, Code::NotAllowed)]),
     ("admin.cancel_node_change", &[("boss", r#"{"node": 1}"#, Code::NotAllowed)]),
     ("admin.get_node_change", &[("boss", r#"{"node": 1}"#, Code::NotAllowed)]),
+    ("admin.start_scrub", &[]),
     (
         "webhook.set",
         &[
