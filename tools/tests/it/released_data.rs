@@ -47,6 +47,21 @@ fixture_tests! {
     level_2 = "v2-full";
     level_3 = "v3-full";
     level_4 = "v4-full";
+    level_5 = "v5-full";
+}
+
+#[test]
+fn a_cluster_of_level_5_keeps_its_map_and_its_audit_log() {
+    let fixture = unpack("v5-full", "cluster");
+    let cluster = start_cluster_fixture(fixture.path());
+    let status = cluster.env.admin(&["cluster", "status", "--wait"]).remove(0);
+    let nodes = status["nodes"].as_array().unwrap();
+    assert!(
+        nodes.len() == 3 && nodes.iter().all(|node| node["state"] == "active" && node["voter"] == true),
+        "{status}"
+    );
+    let erasures = cluster.env.admin(&["audit", "--operation", "admin.erase_user"]);
+    assert_eq!(erasures.len() as u64, WRITE_ROUNDS_TOTAL, "{erasures:?}");
 }
 
 #[test]
@@ -61,10 +76,7 @@ fn a_cluster_of_level_2_gives_the_same_answers_after_its_upgrade() {
 
 fn upgrade_cluster(name: &str, level: u16) {
     let fixture = unpack(name, "cluster");
-    let mut env = unstarted_node();
-    env.data_at(&fixture.path().join("data"));
-    move_to_free_ports(&env.data());
-    let cluster = DevCluster::start(env, &["-n", "3", "--plain"]);
+    let cluster = start_cluster_fixture(fixture.path());
     let upgrade = cluster.env.admin(&["cluster", "upgrade"]).remove(0);
     assert_eq!((&upgrade["from_level"], &upgrade["upgraded"]), (&level.into(), &true.into()));
     assert_exports(&cluster.env, &fixture.path().join("data.jsonl"));
@@ -102,11 +114,15 @@ fn assert_node_fixture_opens(fixture: &Path) {
     env.admin(&["log", "verify", "--deep"]);
 }
 
-fn assert_cluster_fixture_opens(fixture: &Path) {
+fn start_cluster_fixture(fixture: &Path) -> DevCluster {
     let mut env = unstarted_node();
     env.data_at(&fixture.join("data"));
     move_to_free_ports(&env.data());
-    let mut cluster = DevCluster::start(env, &["-n", "3", "--plain"]);
+    DevCluster::start(env, &["-n", "3", "--plain"])
+}
+
+fn assert_cluster_fixture_opens(fixture: &Path) {
+    let mut cluster = start_cluster_fixture(fixture);
     assert_exports(&cluster.env, &fixture.join("data.jsonl"));
     for row in cluster.rows.clone() {
         cluster.env.listen = row["clients"].as_str().unwrap().to_owned();
